@@ -44,7 +44,7 @@ type Listing struct {
 	Expired uint64 `json:"expired"`
 }
 
-// File is a segment with the records from After+1 to Last.
+// File describes a segment file. It contains the records with the sequence numbers After+1 to Last.
 type File struct {
 	Name  string `json:"name"`
 	Size  int64  `json:"size"`

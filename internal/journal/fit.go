@@ -110,8 +110,8 @@ func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 }
 
 // dropContradicted is called if stored records differ from those of the state machine. It removes the records of the series whose
-// sequence number is higher than kept. If that fails, the journal stops reading the segments of the series, and their records become a
-// gap.
+// sequence number is higher than the parameter kept. If the removal fails, the journal stops reading the segments of the series, and
+// treats their records as missing.
 func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
 	if err := j.dropAfter(series, kept); err != nil {
@@ -120,7 +120,7 @@ func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	}
 }
 
-// dropAfter removes the records of a series after the record kept. The caller must hold mu.
+// dropAfter removes the records of a series whose sequence number is higher than the parameter kept. The caller must hold mu.
 func (j *Journal) dropAfter(series machine.Series, kept uint64) error {
 	s := &j.series[series]
 	s.marks = nil

@@ -119,7 +119,8 @@ func (j *Journal) snapshot() (*snapshot, error) {
 	return s, nil
 }
 
-// all returns the segments, including the active one.
+// all returns the segments of the series, including the one that is still being written. If withTail is true, that segment includes the
+// block that is still in memory.
 func (s *series) all(withTail bool) []*segment {
 	if s.active != nil {
 		if seg := s.active.snapshot(withTail); seg != nil {

@@ -86,8 +86,8 @@ type part struct {
 // header describes a block.
 type header struct {
 	extent
-	// before is not 0 if the first record of this block has started in an earlier block. It is the number of changes of that record
-	// that the earlier blocks contain.
+	// before is the number of key changes of this block's first record that are stored in earlier blocks. It is 0 unless that
+	// record has started in an earlier block.
 	before          uint32
 	records, values part
 	// offset is the position of the header in its file. It is not stored.

@@ -98,7 +98,8 @@ func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
 }
 
-// prune reduces p.keys to the first limit keys in key order, and returns the remaining keys, sorted.
+// prune deletes all but the smallest keys from p.keys; the parameter limit is the number of keys to retain. It returns the retained
+// keys, sorted.
 func (p *pastRange) prune(limit int) []string {
 	keys := slices.Sorted(maps.Keys(p.keys))
 	if len(keys) <= limit {
@@ -111,7 +112,7 @@ func (p *pastRange) prune(limit int) []string {
 	return keys[:limit]
 }
 
-// findChanges finds the first change of each key after the revision.
+// findChanges finds, for each key in the requested range, the first change after the requested revision p.Revision.
 func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limit int) error {
 	f := newFilter(p.Key, p.End)
 	f.minRevision = p.Revision + 1
@@ -160,7 +161,7 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 	}
 }
 
-// unknown returns the reason why the state of a key at the revision is unknown, or 0.
+// unknown returns why the journal cannot tell the state of the key k at the requested revision. It returns 0 if the state is known.
 func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	switch {
 	case k.state.Version == 0:
@@ -190,7 +191,7 @@ func (p *pastRange) maybeSkipped() bool {
 	return slices.ContainsFunc(p.result.Gaps, func(g kv.HistoryGap) bool { return g.Series == 0 && g.From <= p.Revision })
 }
 
-// fillPage adds keys to the result until it is full.
+// fillPage adds the given keys to the result, until the page of results is full.
 func (p *pastRange) fillPage(keys []string) error {
 	var stored []*pastKey // with a value in the journal
 	for _, name := range keys {

@@ -107,7 +107,7 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 	return nil
 }
 
-// hasValues reports whether the segment seg contains a value that one of the purges removes.
+// hasValues reports whether the segment seg still contains a value that one of the given purge commands must erase.
 func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine.Purge) (found bool, err error) {
 	for i := 0; i < len(purges) && !found && err == nil; i++ {
 		f := newFilter(purges[i].Key, purges[i].End)
@@ -126,7 +126,7 @@ func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine
 		}
 		scan.close()
 		// A segment can end with the start of a record that was never completed. The scan skips that record, although it may contain
-		// purged values. Report such a segment too, because a rewrite drops the incomplete record.
+		// values that must be purged. Set found for such a segment too, so that it is rewritten without the incomplete record.
 		found = found || seg.top > seg.last.Revision
 	}
 	return found, err

@@ -176,7 +176,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	return slices.ContainsFunc(f.revisions, func(r kv.Revision) bool { return from <= r && r <= g.To && !found[r] })
 }
 
-// collect adds the records from start on to the page. It returns the start of the next page, or the zero value.
+// collect adds records to the page of results, beginning at the cursor start. It returns the cursor at which the next page begins, or
+// the zero value if there is no further page.
 func (q *query) collect(ctx context.Context, start cursor) (end cursor, err error) {
 	var scanners []*scanner
 	for series := range machine.SeriesCount {
@@ -239,8 +240,8 @@ func (q *query) pageFull() bool {
 	return q.changes >= kv.MaxHistoryLimit || q.memory.payload >= kv.HistoryPageBytes
 }
 
-// add adds the current record of s to the page if it matches. If the page ends within the record, add returns the
-// position of the next change.
+// add adds the current record of the scanner s to the page of results, if the record matches the query. If the page becomes full in the
+// middle of the record, add returns the position of the record's first change that did not fit.
 func (q *query) add(s *scanner, from int) (next int, err error) {
 	r := s.record
 	filtersAuthors := q.Author != "" || q.Own
@@ -303,7 +304,8 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 	return next, q.memory.add(len(r.Author) + len(r.Admin))
 }
 
-// copyChange converts a change for the page. The result shares no memory with the block.
+// copyChange converts the stored change c to a [kv.KeyChange] for the query result. The returned value shares no memory with the block
+// b.
 func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv.KeyChange, error) {
 	q.changes++
 	out := kv.KeyChange{Key: bytes.Clone(c.key), Omitted: omission(q.purges, at.Revision, c)}

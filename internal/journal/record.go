@@ -191,7 +191,7 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	if d.failed || len(b.records) == 0 {
 		return false
 	}
-	// Check the decoded records against the header, whose field last identifies the last record that ends in this block.
+	// Check the decoded records against the block header. Its field h.last identifies the last record that ends in this block.
 	if h.open() {
 		return e.Prev == h.last
 	}

@@ -76,7 +76,7 @@ func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 			*expired = oldest.last
 		}
 	}
-	// Old gaps expire too, so that Fill no longer tries to copy their records.
+	// Ranges of missing records expire too, like stored records. [Journal.Fill] then no longer tries to copy them from other members.
 	for _, g := range j.gaps(series) {
 		if now.Sub(g.last.Time) > maxAge && g.last.Seq > expired.Seq {
 			*expired = g.last

@@ -7,8 +7,9 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
-// rewrite copies the records from after+1 to last of the segment s to new files. It omits the values that the given purges remove, and
-// skips damaged blocks. It returns several segments if it has skipped damage, because each segment must contain consecutive records.
+// rewrite copies the records of the segment s with sequence numbers in the range (after, last] to new files. It omits the values that
+// the given purges remove, and skips damaged blocks. It returns several segments if it has skipped damage, because each segment must
+// contain consecutive records.
 func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge) ([]*segment, error) {
 	r, err := j.openReader(s)
 	if err != nil {
@@ -40,7 +41,7 @@ type copier struct {
 	done   []*segment
 }
 
-// copyRange copies the readable records from after+1 to last.
+// copyRange copies the readable records whose sequence numbers are in the range (after, last].
 func (c *copier) copyRange(r *reader, after, last uint64) error {
 	if err := r.loadHeaders(); err != nil {
 		return err
@@ -140,8 +141,8 @@ func (j *Journal) find(name string) *segment {
 	return nil
 }
 
-// replace replaces the segment old, which can be nil, by new files. If old is no longer part of the journal,
-// or if the journal has received some of the records meanwhile, it deletes the new files and returns false.
+// replace replaces the segment old, which can be nil, by the new segment files in the list parts. It gives up if old is no longer in the
+// journal, or if the journal has meanwhile received some of the same records. It then deletes the new files and returns false.
 func (j *Journal) replace(old *segment, parts []*segment) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -17,7 +17,7 @@ type scanner struct {
 	filter *filter
 	// segments contains the segments that were not opened yet, oldest first.
 	segments []*segment
-	// below is an exclusive upper bound for the sequence numbers of the records that next can still return.
+	// below is an exclusive upper bound for the sequence numbers of the records that [scanner.next] can still return.
 	below uint64
 
 	reader *reader
@@ -27,12 +27,12 @@ type scanner struct {
 	block   block
 	// at is the number of the current block in its segment.
 	at int
-	// left is the number of records in the current block that next has not examined yet.
+	// left is the number of records in the current block that [scanner.next] has not examined yet.
 	left int
 	// blocksRead counts the blocks that were read, so that a query can limit its work.
 	blocksRead int
 
-	// record is the current record. It is nil at the end.
+	// record is the scanner's current record. It is nil when no record is left.
 	record *record
 	other  block // for the other blocks of the current record
 }
@@ -127,8 +127,8 @@ func (s *scanner) nextSegment() (err error) {
 // errStop ends [scanner.changes] without an error.
 var errStop = errors.New("stop")
 
-// changes calls yield for the selected changes of the current record, in order, starting at position from.
-// The argument i of yield is the number of the block b.
+// changes calls yield for each key change of the current record that the filter selects, in order. The parameter from is the position of
+// the first change to examine. yield receives the block b that contains the change, and the number i of that block.
 func (s *scanner) changes(from int, yield func(b *block, i, position int, c *change) error) error {
 	table := s.reader.table
 	seq := s.record.Mark.Seq
@@ -166,8 +166,9 @@ func (s *scanner) changes(from int, yield func(b *block, i, position int, c *cha
 	return nil
 }
 
-// keyAt returns the key of the change with the index position in the current record, or nil if there is no such change. b is the
-// already decoded block number i. The change must be in b, or in the block directly before or after b.
+// keyAt returns the key of one change of the current record, or nil if there is no such change. The parameter position is the index of
+// the change in the record. b is an already decoded block, and i is its number. The change must be in b, or in the block directly before
+// or after b.
 func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 	table, seq := s.reader.table, s.record.Mark.Seq
 	r := &b.records[seq-table[i].prev.Seq-1]

@@ -62,11 +62,9 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext returns a [GapError] if the revision after rev can be in a gap. Its time is then unknown, so rev may not be the
-// last revision before the requested time.
-//
-// A gap outside the series Main is accepted if its revisions are compacted. A read of such a revision uses the journal, and
-// reports the keys that have changed in the gap as unknown.
+// checkNext returns a [GapError] if the journal may lack the record of revision rev+1. The time of rev+1 is then unknown, so rev may not
+// be the last revision before the requested time. There is one exception: missing records outside the series Main cause no error if
+// their revisions are compacted. A read at such a revision uses the journal, and reports the affected keys as unknown.
 func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
 		if g.series == machine.Admin || g.records() == 1 { // the time of the last record in a gap is known

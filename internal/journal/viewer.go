@@ -22,7 +22,7 @@ type Viewer struct {
 	// Scope describes the keys that a query covers if the query itself specifies no key range. It determines which gaps the result
 	// reports.
 	Scope Scope
-	// Addresses is true if the caller may read the addresses of authors.
+	// Addresses is true if the caller may see the network addresses of the clients that made the changes.
 	Addresses bool
 }
 
@@ -45,7 +45,7 @@ func (v *Viewer) names(name string, a *kv.Author) bool {
 	return false
 }
 
-// is reports whether a is the caller; see [kv.HistoryQuery.Own].
+// is reports whether the author of a record, the parameter a, is the client that runs the query; see [kv.HistoryQuery.Own].
 func (v *Viewer) is(a *kv.Author) bool {
 	own := &v.Author
 	sameIdentity := a.User == own.User && a.Name == own.Name
@@ -59,8 +59,8 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor returns the newest administrative record that has deleted a user or created a token with the caller's name. Up to that
-// record, the name belonged to someone else. The result is zero if there is no such record.
+// predecessor finds where the caller's name last belonged to an earlier user or token. It returns the newest administrative record that
+// deletes a user with this name or creates a token with this name. The result is zero if there is no such record.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()
@@ -77,7 +77,7 @@ func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, er
 	}
 }
 
-// beforeCaller reports whether a record is older than the user or token of the caller.
+// beforeCaller reports whether the record r was written before the user or access token that runs the query was created.
 func (q *query) beforeCaller(r *record) bool {
 	return r.Mark.Time < q.viewer.Created || cursorOf(r).compare(cursor{revision: q.nameFreed.Revision, admin: q.nameFreed.Seq}) <= 0
 }

@@ -40,8 +40,9 @@ func (j *Journal) drain() {
 	j.publishStats()
 }
 
-// moveTo sets j.position, which records how far the journal has processed the output of the state machine. If p belongs to another
-// history ID, moveTo loads the files of that history. It also removes stored records that differ from the last records according to p.
+// moveTo sets j.position to p. This position records how far the journal has processed the output of the state machine. If p has another
+// [machine.History.ID], moveTo loads the files with that ID. It also removes the stored records that contradict p's description of the
+// latest records.
 func (j *Journal) moveTo(p machine.FeedPosition) {
 	if j.position.History == nil {
 		j.loadDisables()
@@ -52,8 +53,9 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 	before := j.position
 	j.position = p
 	for series := range machine.SeriesCount {
-		// The position can skip records, after the state machine has loaded a snapshot or the feed has dropped events. If the stored
-		// record at the new position differs, the first differing record is unknown, so remove all records of the series.
+		// The journal's position can jump over records, after the state machine has loaded a snapshot or events were dropped. If the
+		// stored record at the new position contradicts the state machine, it is unknown which earlier records are wrong too. Therefore
+		// remove all records of the series.
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
 			j.dropContradicted(series, 0)
 		}
@@ -81,8 +83,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 		}
 	}
 	tooLarge := j.appendRecord(batch, e, skipCompression, 0)
-	// If a record is too large for the cluster's size limit of the history, store it without its values. If it is too large only for
-	// this member's lower limit, do not store it at all, because other members have it with its values.
+	// A record that exceeds the cluster-wide size limit of the history is stored without its values. A record that exceeds only this
+	// member's own, lower limit is not stored at all, because other members store the complete record.
 	if tooLarge && j.limit() == h.MaxBytes {
 		j.appendRecord(batch, e, skipCompression, kv.ValueTooLarge)
 	}

@@ -20,28 +20,28 @@ var ErrRemovedWhileAbsent = &kv.Error{
 	Message: "the cluster removed this member while it was absent; when it is opened again, it joins with a new member ID",
 }
 
-// absence tracks for how long this member has had no contact with a leader, and decides whether the member rejoins after its
-// removal. From feature level 3, the decision uses the cause of the removal, which the cluster stores. At lower feature
-// levels, the member rejoins if it was out of contact for so long that the autopilot may have removed it.
+// absence tracks for how long this member has had no contact with a leader, and decides whether the member rejoins after its removal.
+// From feature level 3, the cluster stores why a member was removed, and that cause decides. At lower feature levels, the member rejoins
+// if it was out of contact for so long that the autopilot may have removed it.
 type absence struct {
 	node *Node
 
 	lastContact time.Time // zero until the first contact after the start
-	// gap is the length of the longest recent period without contact with a leader, and gapEnd is the time at which that
-	// period ended. gap is reset gapMemory election timeouts after gapEnd.
+	// gap is the length of the longest recent period without contact with a leader, and gapEnd is the time at which that period ended.
+	// The period is forgotten some time after its end; see [gapMemory].
 	gap    time.Duration
 	gapEnd time.Time
 }
 
-// gapMemory is how long the member remembers a period without contact as a possible cause of its removal, in election
-// timeouts. This is necessary because a process that was paused needs some time to notice that the leader has removed it.
+// gapMemory is how long the member remembers that it had lost contact with the leader, in election timeouts. The lost contact may
+// explain why the member was removed from the cluster. A process that was suspended needs some time to notice its removal.
 const gapMemory = 10
 
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
 	s := a.node.replica.Status()
-	// The autopilot treats a member with the status Failing like an absent one, so this counts as no contact. The exception is the
-	// time before the first contact, because every member has that status after its start until its connections are tested.
+	// The status Failing counts as no contact with the leader, because the autopilot treats such a member like an absent one. This does
+	// not apply before the first contact, because every member has that status from its start until its connections are tested.
 	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}
@@ -77,8 +77,8 @@ func (a *absence) length(now time.Time) time.Duration {
 	return max(a.gap, now.Sub(a.lastContact), now.Round(0).Sub(a.lastContact.Round(0)))
 }
 
-// end waits until the removal of this member is complete, saves it, and returns the error that ends the member. It
-// returns nil if ctx ends first.
+// end waits until the removal of this member from the cluster is complete, and records the removal on disk. It returns the error with
+// which the member must stop, or nil if ctx ends first.
 func (a *absence) end(ctx context.Context) error {
 	n := a.node
 	length := a.length(time.Now()) // before the wait, which is not a part of the absence

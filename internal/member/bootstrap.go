@@ -20,9 +20,9 @@ import (
 // bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it exists
 // already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
-	// A member must not form a new cluster if it rejoins, has discarded its data, or never votes. In the last two cases, a
-	// member without a fixed list of peers still runs the bootstrap protocol below, but only to find the existing cluster:
-	// newBootstrapper does not allow it to form one.
+	// A member must not form a new cluster if it rejoins, has discarded its data, or never votes. If it has discarded its data or never
+	// votes, and has no fixed list of peers, it still runs the bootstrap protocol below. It does so only to find the existing cluster:
+	// newBootstrapper does not allow it to form a new one.
 	rejoins := n.cfg.Rejoin || len(id.RejoinAt) > 0
 	onlyJoins := n.cfg.NeverVote || id.JoinOnly
 	joinsListedPeers := onlyJoins && n.cfg.Peers != nil

@@ -100,7 +100,7 @@ type ClusterConfig struct {
 // Hooks replace parts of a member in tests.
 type Hooks struct {
 	testhooks.Environment
-	// Heap returns the size in bytes of the memory that does not contain the replicated state.
+	// Heap returns how many bytes of memory the process uses for anything other than the replicated state.
 	Heap func() int64
 	// Level, if not 0, replaces [machine.ProgramLevel], the highest feature level of this program.
 	Level uint32

@@ -192,8 +192,8 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// If this member is the only voter, conflicts do not expire until an operator sets KeepData. The other cluster may still
-	// have different data although it no longer responds.
+	// If this member is the only voter, a conflict with another cluster does not expire until an operator sets the option KeepData. The
+	// reason is that the other cluster may still have different data although it no longer responds.
 	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}

@@ -16,7 +16,7 @@ import (
 // contactMessage carries a [contacts.Card] between two members. Requests and responses both have this type.
 type contactMessage struct {
 	Card *contacts.Card `json:"contact"`
-	// Introduction is set, and Card is empty, if the sender runs with the option OperatorManaged.
+	// Introduction replaces Card if the sender runs with the option OperatorManaged. Card is then empty.
 	Introduction *introduction `json:"introduction,omitempty"`
 }
 

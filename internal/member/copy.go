@@ -33,16 +33,15 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 	})
 }
 
-// isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member. It
-// returns false if the cluster has only one member: two copies of such a member are handled as two conflicting clusters; see
+// isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member. It always
+// returns false if the cluster has only one member, because two copies of such a member are handled as two conflicting clusters; see
 // conflict.go.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	hasOthers := len(n.machine.Members()) > 1
 	if n.cfg.OperatorManaged {
-		// Members with the option OperatorManaged exchange no contacts.Card, so it is unknown whether a disaster recovery has
-		// separated the other process from this member. A recovery removes all other members, however. Returning false for a
-		// single member therefore ensures that a recovered member is not mistaken for a copy of the member from which it was
-		// recovered.
+		// Members with the option OperatorManaged exchange no [contacts.Card], so it is unknown whether the other process is a copy or
+		// the result of a disaster recovery. However, a recovery leaves a cluster with only one member. Return false if there are no
+		// other members, so that a recovered member is not mistaken for a copy of the original one.
 		if !hasOthers {
 			return false
 		}

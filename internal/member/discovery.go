@@ -157,7 +157,8 @@ func (d *peerDiscovery) setAddrs(peer, client []string) {
 	d.Announce()
 }
 
-// unlistedAddrs returns the addresses of the processes that have a cluster, but are not among members.
+// unlistedAddrs returns the addresses of the discovered processes that already belong to some cluster, but are not in the given member
+// list.
 func (d *peerDiscovery) unlistedAddrs(members []kv.Member) (addrs []string) {
 	if d == nil {
 		return nil

@@ -39,7 +39,7 @@ const (
 	healPause = 24 * time.Hour
 	// healWait limits how long a member with damaged data searches for its cluster, in election timeouts.
 	healWait = 12
-	// announceWait limits how long a member that cannot start tries to report the cause, in election timeouts.
+	// announceWait limits how long a member that cannot start tries to tell another member why. The unit is the election timeout.
 	announceWait = 5
 )
 
@@ -64,7 +64,7 @@ type (
 		Addrs []string `json:"addrs,omitempty"`
 	}
 	failureResponse struct {
-		// Copy means that another process runs with the ID of the member.
+		// Copy means that another process is running with the same member ID as the requester.
 		Copy bool `json:"copy,omitempty"`
 		// Addrs are the peer addresses of the other members.
 		Addrs []string `json:"addrs,omitempty"`
@@ -173,8 +173,8 @@ func (n *Node) lastReadableCommit() *wal.Position {
 	return &last
 }
 
-// sendFailure sends request until a member accepts or refuses it, and otherwise returns errNoAnswer. It also tries the last
-// member that has contacted this one, because the member list is a part of the damaged data.
+// sendFailure sends the failure report to the other members until one of them accepts or refuses it. It returns errNoAnswer if none
+// does. It also tries the member that has contacted this one most recently, because the local member list may be damaged too.
 func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, healWait*n.cfg.ElectionTimeout+2*time.Second)
 	defer cancel()
@@ -236,8 +236,9 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 // position of the last committed entry that the damaged member can still read. mayJoinAgain is false if that member is
 // unknown, has left, or was removed by an operator.
 func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, mayJoinAgain bool) error {
-	// The damaged member runs no Raft, so a linearizable read proves that the other voters have a leader without it.
-	// Damaged members that are a majority therefore never discard their data.
+	// The damaged member that asks to discard its data does not run Raft. A successful linearizable read therefore proves that the other
+	// voters have a leader without that member. If a majority of the voters is damaged, the read fails, and none of them discards its
+	// data.
 	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong), n.machine.RequireLevel(machine.Level4, "healing")); err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// saveStart returns the identity with which the member runs, and saves it with a higher start count.
+// saveStart increments the number of starts in the member's identity, saves the identity in member.json, and returns it.
 func (n *Node) saveStart(facts start.Facts) (memberfile.File, error) {
 	f := facts.File
 	if facts.Identity != start.Valid {

@@ -29,7 +29,7 @@ func (l leader) Leading() (term kv.Term, since time.Duration, leads bool) {
 // ClusterTime returns the current cluster time.
 func (l leader) ClusterTime() kv.Time { return kv.Time(l.replica.Leadership().Time) }
 
-// ProposeAsLeader proposes a command if this member is the leader of term, and returns its result.
+// ProposeAsLeader proposes a command if this member is the leader in the given Raft term, and returns the result of the command.
 func (l leader) ProposeAsLeader(ctx context.Context, term kv.Term, command []byte) (any, error) {
 	if err := l.machine.CheckProposable(command); err != nil {
 		return nil, err

@@ -34,8 +34,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		// Repeat the report after each measurement, because a receiver may have ignored the previous one. A receiver does that
-		// while it wrongly assumes that a majority of the voters has free memory.
+		// While the memory limit is reached, tell the other members again after each measurement, because they may have ignored the
+		// previous message. A member ignores the message while it wrongly assumes that a majority of the voters has free memory.
 		if next.Full {
 			n.reportMemory(ctx, next)
 		}
@@ -48,9 +48,9 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	}
 }
 
-// neededFullVoter returns a report about a voter that has reached its memory limit, if the voters with free memory are no
-// majority without that voter. Otherwise it returns the zero value. The voter is usually this member. The leader also reports
-// for a voter that has paused for lack of memory, because that voter's own list of voters may be outdated.
+// neededFullVoter looks for a voter that has reached its memory limit and is needed for a majority, because too few voters have free
+// memory. It returns a report about that voter, or the zero value. The voter is usually this member. On the leader, it can also be
+// another voter that has paused for lack of memory, because the paused voter's own list of voters may be outdated.
 func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
 	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
@@ -78,9 +78,8 @@ func (n *Node) memoryChanged(full bool) {
 	}
 }
 
-// reportMemory tells all members whether a voter that they need has reached its memory limit. It does
-// not retry a failed call, because the report is repeated while the limit is reached. A report
-// expires on the receiving member after a few seconds.
+// reportMemory tells all members whether a voter that is needed for a majority has reached its memory limit. It does not retry a failed
+// call, because the report is repeated while the limit is reached. A report expires on the receiving member after a few seconds.
 func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 	if n.transport == nil {
 		return
@@ -103,10 +102,10 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 	group.Wait()
 }
 
-// setPeerMemory records whether another member has reached its memory limit, which makes this member reject writes. The report
-// comes from that member or from the leader. A learner does not count as full, because it must not stop the writes of the
-// cluster. A voter that can pause does not count either if a majority has free memory without it. Such a voter has just
-// started, and will pause when it learns of that majority.
+// setPeerMemory records whether another member has reached its memory limit, which makes this member reject writes. The report comes
+// from that member or from the leader. Two kinds of members do not cause rejections. One is a learner, because it must not stop the
+// writes of the cluster. The other is a voter that can pause itself for lack of memory, if a majority of the voters has free memory.
+// Such a voter has just started, and will pause when it learns of that majority.
 func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
 	willPause := r.Memory.CanPause && n.replica.HasRoomWithout(uint64(r.Memory.Member))
 	for _, m := range n.machine.Members() {

@@ -179,7 +179,7 @@ func (n *Node) runLoops(loops ...func(context.Context) error) {
 	}()
 }
 
-// isFailure reports whether the result of a loop makes the member fail.
+// isFailure reports whether the error that a background loop has returned must stop the member as failed.
 func (n *Node) isFailure(err error) bool {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return false

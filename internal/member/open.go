@@ -44,7 +44,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		case err == nil:
 			return n, nil
 		case mustDiscard && !discarded:
-			// Discard at most once per start. A broken disk can also damage the new data, and the loop would not end.
+			// Discard the data at most once per call of Open. A broken disk can also damage the new data, so this loop could otherwise
+			// run forever.
 			discarded = true
 			if err := cfg.discardData(discard); err != nil {
 				return nil, err

@@ -155,7 +155,8 @@ func (n *Node) startsWithLeaderSnapshot() bool {
 	return replacedLog || !isInLog
 }
 
-// checkJournal returns an error if the journal proves that the log has lost entries. The state must be that of the snapshot.
+// checkJournal returns an error if the journal proves that the Raft log has lost entries. The state machine must have been restored from
+// the snapshot, and must not have applied any later log entry.
 func (n *Node) checkJournal() error {
 	state := n.machine.Status()
 	end, err := replica.LastTime(n.wal, replica.SnapshotMeta{Index: uint64(state.Applied), Time: int64(state.Time)}, n.wal.LastIndex())

@@ -35,8 +35,8 @@ type (
 	joinRequest struct {
 		Member kv.Member `json:"join"`
 	}
-	// neverVoteRequest is the joinRequest of a member that never votes. An older program rejects it, whereas
-	// it would ignore the field NeverVote of a joinRequest.
+	// neverVoteRequest replaces a joinRequest for a member that must never vote. It is a separate request type so that an older version
+	// of Concord rejects it. Such a version would silently ignore the field NeverVote of a joinRequest.
 	neverVoteRequest struct {
 		Member kv.Member `json:"join-never-vote"`
 	}
@@ -69,7 +69,7 @@ type (
 		DeadAfter time.Duration   `json:"dead_after"`
 	}
 
-	// memoryRequest reports to another member whether a voter that the cluster needs has reached its memory limit.
+	// memoryRequest tells another member whether a voter that is needed for a majority has reached its memory limit.
 	memoryRequest struct {
 		Memory memoryReport `json:"memory"`
 	}
@@ -77,8 +77,8 @@ type (
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
 		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
-		// CanPause is true if the member that has reached its memory limit will pause itself, instead of stopping the writes of the
-		// cluster, once it learns that a majority of the voters has free memory. Older versions of Concord never pause.
+		// CanPause describes the member that has reached its memory limit. It is true if that member pauses itself once it learns that a
+		// majority of the voters has free memory. The cluster can then continue to accept writes. Older versions of Concord never pause.
 		CanPause bool `json:"can_pause,omitempty"`
 	}
 

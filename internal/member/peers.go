@@ -144,9 +144,9 @@ func (n *Node) updatePeers(ctx context.Context) error {
 	}
 }
 
-// rejectRemovedPeers makes the transport reject all removed members, which thereby learn of their removal. A removed voter
-// remains a peer until the joint configuration has ended. Otherwise the failure of one more voter could leave the previous
-// voters without a majority.
+// rejectRemovedPeers makes the transport reject all removed members, which thereby learn of their removal. A removed voter is rejected
+// only after the joint configuration has ended. Until then, it may be needed for a majority of the old configuration if another voter
+// fails.
 func (n *Node) rejectRemovedPeers() {
 	removed := n.machine.RemovedIDs()
 	status := n.replica.Status()
@@ -173,8 +173,8 @@ func (n *Node) addOutgoingVoter(id kv.MemberID) {
 	}
 }
 
-// knownMembers returns the member list, and the members that only a newer list of another member contains. The
-// leader can be one of them.
+// knownMembers returns the local member list, plus the members that appear only in a newer list that another member has sent. The
+// current leader may be such an additional member.
 func (n *Node) knownMembers() []kv.Member {
 	applied, _ := n.machine.Hash()
 	members := n.machine.Members()

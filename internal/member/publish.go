@@ -52,8 +52,8 @@ func (n *Node) publishMember(ctx context.Context) error {
 	return nil
 }
 
-// publishEntry updates the entry of n in the member list. Two members cannot have the same address. If members have
-// exchanged their addresses, it therefore updates their entries in the same command.
+// publishEntry updates the entry of this member in the member list. If this member has swapped its address with another member,
+// publishEntry updates both entries in one command, because two entries must never have the same address.
 func (n *Node) publishEntry(ctx context.Context) error {
 	entry := n.memberEntry()
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()

@@ -45,10 +45,9 @@ type difference struct {
 	found    chan struct{} // wakes watchAlarms
 }
 
-// loadDifference restores a quarantine from before the restart, if saved is true. Otherwise the member would serve wrong data
-// until it has applied its alarm again, or forever if the alarm was never committed. The quarantine ends when the state hash
-// equals that of the majority at the current end of the log or later, because the states cannot have diverged after that
-// index.
+// loadDifference resumes a quarantine after a restart, if the parameter saved is true. Otherwise the member would serve wrong data until
+// it has applied its alarm again, or forever if the alarm was never committed. To end the quarantine, the state hash must match the
+// majority's at the current last log index or later. The reason is that the states may have diverged at any index up to that one.
 func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
 	if saved {
@@ -106,8 +105,8 @@ func (n *Node) checkUndisputed() error {
 var errDisputedData = errors.New("the data of this member may be wrong, so it copies it to no other member; " +
 	"start the voters that are down")
 
-// undisputedWriter ends the transfer of a snapshot as soon as the data of the sender may be wrong. The copy could give
-// this data a majority, which would then quarantine the members with the correct data.
+// undisputedWriter aborts the sending of a snapshot as soon as this member's data may be wrong. Otherwise the receiver of the snapshot
+// could give the wrong data a majority, and the members with the correct data would be quarantined.
 type undisputedWriter struct {
 	to   io.Writer
 	node *Node
@@ -122,14 +121,14 @@ func (w undisputedWriter) Write(p []byte) (int, error) {
 	return w.to.Write(p)
 }
 
-// updateQuarantine stops or resumes the service of a running member.
+// updateQuarantine makes a running member stop serving clients while its data may be wrong, and resume when the quarantine ends.
 func (n *Node) updateQuarantine() {
 	d := &n.service.difference
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lostWrites := n.hasLostWrites()
-	// It is confirmed that this member's data differs from the majority's only if there is evidence for that since the member has
-	// started. The flag that an earlier run has saved in member.json is not sufficient.
+	// The variable confirmed is true if there is new evidence, since this member started, that its data differs from the majority's. The
+	// flag that an earlier run has saved in member.json does not count as such evidence.
 	confirmed := d.reported || lostWrites || n.hasMismatchAlarm()
 	quarantined := n.service.quarantined.Load()
 	wasConfirmed := quarantined && !d.onlySaved.Load()

@@ -9,10 +9,11 @@ import (
 
 // These constants limit what a transaction that claims or moves a job may contain in addition to the job.
 const (
-	// jobOverhead is the number of bytes for the name of the worker and the reason of a failure.
+	// jobOverhead is the number of bytes that a transaction may add to a queue job, to store the worker's name and why the job has
+	// failed.
 	jobOverhead = 4 << 10
-	// jobKeyCopies is the number of keys that the transaction has space for. Each key is assumed to be as long as the key that
-	// marks the job as claimed.
+	// jobKeyCopies is the number of keys that a transaction on a queue job may contain in addition to the job. It is used to compute a
+	// size limit, in which each key counts with the length of the key that marks the job as claimed.
 	jobKeyCopies = 16
 )
 

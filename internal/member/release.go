@@ -61,7 +61,7 @@ func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 	return n.cfg.release.withOwnClientAddrs(members), err
 }
 
-// Follow yields the membership after each change, with the client addresses of this release.
+// Follow yields the membership of the cluster after each change. All client addresses in it name pods of this member's own Helm release.
 func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 	return func(yield func(kv.MembershipView) bool) {
 		for view := range n.Reporter.Follow(ctx) {

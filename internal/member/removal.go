@@ -93,13 +93,15 @@ func (n *Node) confirmRemoval(ctx context.Context) bool {
 	return n.closing.removal.Load() != nil
 }
 
-// askRemoval returns the cause NotRemoved unless the member at addr confirms the removal of this member.
+// askRemoval asks the member at addr whether this member was removed from the cluster. The result has the cause [machine.NotRemoved]
+// unless that member confirms the removal.
 func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) {
 	err := n.callPeer(ctx, addr, removalRequest{Member: n.id}, &r)
 	if err == nil {
 		return r
 	}
-	// An older program confirms a removal only by rejecting the connections.
+	// An older version of Concord does not answer this request. It confirms a removal only by rejecting the removed member's
+	// connections.
 	hasRejected := slices.ContainsFunc(n.rejections(), func(e *transport.RejectedError) bool { return e.Addr == addr })
 	if kv.CodeOf(err) == kv.Unsupported && hasRejected {
 		return removalResponse{Cause: machine.RemovedForUnknownCause, DeadAfter: n.machine.Settings().DeadAfter}
@@ -107,8 +109,9 @@ func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) 
 	return removalResponse{}
 }
 
-// serveRemoval responds with the cause NotRemoved until the removal is complete: a majority of the remaining voters has stored
-// that it is committed.
+// serveRemoval tells the requester whether a member was removed from the cluster, and why. It responds with [machine.NotRemoved] until
+// the removal is complete. A removal is complete when a majority of the voters in the new configuration has stored that the removal is
+// committed.
 func (n *Node) serveRemoval(ctx context.Context, r removalRequest) (removalResponse, error) {
 	cause := n.machine.RemovalOf(r.Member)
 	commit := n.replica.Status().Commit // includes the removal; the applied index of the replica may not include it yet

@@ -43,10 +43,9 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op stores optional text for a job of a queue: the reason of a failure, or the name of the
-// worker that claims the job. Workers omit this text when the quota is full, because it could fill the reserved space that
-// they need to empty the queue. The name of the worker is included because its space can be reused for a reason when the job
-// ends.
+// storesReason reports whether op stores optional text for a job of a queue: why the job has failed, or the name of the worker that
+// claims it. Workers omit this text when the quota is full, because it could fill the reserved space that they need to empty the queue.
+// The worker's name counts too, because a failure reason can later take its space.
 func storesReason(op kv.Op) bool {
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0
@@ -54,7 +53,7 @@ func storesReason(op kv.Op) bool {
 	return op.Kind == kv.OpPut && hasText
 }
 
-// shrinks reports whether t writes fewer bytes than its keys have now.
+// shrinks reports whether the values that the transaction t writes are, in total, smaller than the values that they replace.
 func shrinks(m *machine.Machine, t *kv.Txn) bool {
 	growth := 0
 	machine.EachWrite(t, func(op *kv.Op) {

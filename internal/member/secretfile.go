@@ -140,8 +140,8 @@ func (n *Node) reloadSecret() (changed bool, err error) {
 var errRetiredSecret = kv.Errorf(kv.FailedPrecondition, "the cluster has replaced the secret of this member, and a removed machine may "+
 	"know it; give this member the current keys, for example with a new join token")
 
-// checkSecret returns an error if the cluster has retired the secret that this member uses. It examines only the first
-// secret, because members still accept the old one during a replacement.
+// checkSecret returns an error if the cluster has retired the secret that this member uses. It examines only the first of the member's
+// secrets. The others may be retired, because members still accept the old secret while it is being replaced.
 func (n *Node) checkSecret() error {
 	if n.keys != nil && slices.Contains(n.machine.RetiredKeys(), n.keys.Fingerprint()) {
 		return errRetiredSecret
@@ -149,7 +149,8 @@ func (n *Node) checkSecret() error {
 	return nil
 }
 
-// endWhenSecretIsRetired repeats checkSecret while the member runs. The check at the start sees only the snapshot, not the log.
+// endWhenSecretIsRetired stops the running member if the cluster has retired the member's secret. It calls checkSecret after each
+// configuration change. The check at startup is not sufficient, because it sees only the snapshot and not the later log entries.
 func (n *Node) endWhenSecretIsRetired(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()

@@ -43,7 +43,8 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 	return n.changeSettings(ctx, c)
 }
 
-// ChangeSettings stores the settings that edit changes.
+// ChangeSettings calls the function edit with a copy of the current cluster settings, and stores the settings that the function has
+// modified.
 func (n *Node) ChangeSettings(ctx context.Context, edit func(*Settings)) error {
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return err

@@ -89,7 +89,7 @@ func (n *Node) checkBlocked() error {
 	return nil
 }
 
-// checkDirectory returns an error if this member has lost its data directory, because a write would then only wait.
+// checkDirectory returns an error if this member has lost its data directory. Without this check, a write would hang instead of failing.
 func (n *Node) checkDirectory() error {
 	if n.replica.Fault() == replica.FaultNoDirectory {
 		return &kv.Error{Code: kv.Unavailable, Err: kv.ErrNoLeader, Message: "this member has lost its data directory; nothing was done"}

@@ -34,9 +34,10 @@ type startup struct {
 	peers *peerHandler
 	facts start.Facts
 
-	// These errors contain the details for the fields Identity, OtherOwner, Damage and Answer of facts, in this order.
+	// These errors contain the details for the fields Identity, OtherOwner, Damage and Answer of [start.Facts], in this order.
 	identityErr, ownerErr, damageErr, answerErr error
-	// answerAddrs are the peer addresses of the other members, from their answer.
+	// answerAddrs contains the peer addresses of the other members. They come from the response to the question whether this member may
+	// discard its damaged data.
 	answerAddrs []string
 }
 
@@ -86,8 +87,8 @@ func (s *startup) decideAndAct(ctx context.Context) error {
 	return nil
 }
 
-// decideAfterDamage decides whether the member discards its data or refuses to start, after err has shown that the Raft log or the
-// snapshots cannot be used. It never returns nil.
+// decideAfterDamage decides whether the member discards its data or refuses to start. The parameter err says why the Raft log or the
+// snapshots cannot be used. The result is never nil, because the start cannot continue in either case.
 func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err error) error {
 	// Update s.facts: since they were collected, the member has written member.json, and may have formed or joined a cluster.
 	s.facts.Identity = start.Valid
@@ -131,8 +132,8 @@ func (s *startup) cause(state start.State) error {
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
 	case start.LostEntries:
-		// Include only the text of ErrLostEntries, and do not wrap it, because programs take that error as a reason to open the
-		// member again. [startup.refusal] wraps it if another attempt can succeed.
+		// Include only the text of ErrLostEntries, and do not wrap that error. A program that finds it with errors.Is opens the member
+		// again. [startup.refusal] wraps it only if another attempt can succeed.
 		return n.dataLossError(fmt.Errorf("an earlier start has found that the %v, so this member must not vote again", ErrLostEntries))
 	}
 	return s.damageErr

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// Close ends the member and releases its resources. It first hands over its vote and the leadership. Further calls
-// return the result of the first.
+// Close stops the member and releases its resources. It first tries to let a learner replace this member as a voter, and to transfer the
+// leadership. Further calls return the result of the first call.
 func (n *Node) Close() error {
 	n.closing.once.Do(func() {
 		if n.stopLoops != nil {
@@ -31,8 +31,9 @@ func (n *Node) Close() error {
 	return n.closing.err
 }
 
-// prepareStop runs while the loops still run. It hands the vote to a learner, transfers the leadership, and finally repairs
-// damaged files from memory. The member stops even if one of these steps fails.
+// prepareStop prepares a clean stop while the member's background loops still run. It lets a learner replace this member as a voter,
+// transfers the leadership, and finally rewrites damaged files from the state in memory. The member stops even if one of these steps
+// fails.
 func (n *Node) prepareStop() {
 	if n.closing.killed.Load() {
 		return

@@ -14,9 +14,9 @@ import (
 // maxTimelineTerms is the number of terms that a timeline retains.
 const maxTimelineTerms = 64
 
-// timeline finds the revision that the store had a given real time ago. The cluster time alone is not sufficient for this, because
-// it stops between the last log entry of one Raft term and the start of the next term. The timeline wraps the state machine, and
-// measures these pauses with the local clock as entries are applied.
+// timeline finds the revision that was current a given duration ago, measured in real time. The cluster time alone is not sufficient for
+// this, because it stops between the last log entry of one Raft term and the start of the next term. The timeline wraps the state
+// machine, and measures these pauses with the local clock as entries are applied.
 type timeline struct {
 	replica.Machine
 
@@ -38,8 +38,8 @@ type timeline struct {
 
 // termClock describes the cluster time during one term.
 type termClock struct {
-	// start and revision are the cluster time and the revision just before the first entry that this member has applied in the
-	// term.
+	// start is the cluster time just before the first entry that this member has applied in the Raft term. The field revision
+	// is the store's revision at the same point.
 	start    kv.Time
 	revision kv.Revision
 	// offset is the local time minus the cluster time, for the entry that arrived with the least delay.
@@ -118,9 +118,9 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find returns the Raft term that contains the past moment t, and the cluster time at this moment. If the moment is between two
-// terms, when the cluster time was stopped, find returns the start of the later term. If known is false, the moment is before the
-// returned term, and the returned time is only a lower bound.
+// find returns the Raft term that contains the past moment t, and the cluster time at this moment. The cluster time does not advance
+// between two terms; for a moment in such a pause, find returns the start of the later term. If the result known is false, the moment is
+// before the returned term, and the returned time is only a lower bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

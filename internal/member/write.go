@@ -27,7 +27,8 @@ func (n *Node) propose(ctx context.Context, c *events.Call, encode func([]byte) 
 	return n.proposeDelayed(ctx, c, 0, encode)
 }
 
-// proposeDelayed is like propose, but the command can wait up to delay for other commands.
+// proposeDelayed is like [Node.propose], but the command may wait for other commands in order to share a log entry with them. The
+// parameter delay is the longest such wait.
 func (n *Node) proposeDelayed(ctx context.Context, c *events.Call, delay time.Duration, encode func([]byte) []byte) (any, error) {
 	buf := commandBuffers.Get().(*[]byte)
 	cmd := n.appendTrailers(ctx, c, encode((*buf)[:0]))
@@ -136,8 +137,9 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	}
 	measuresResult := t.Reserve != nil && returnsKeys(t)
 	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
-	// Check the permissions now, because measuring the result and registering service instances both read keys without a
-	// permission check. A caller without permission could otherwise learn something about these keys.
+	// Check the permissions before the transaction is proposed. Two preparatory steps read keys without a permission check: computing
+	// the size of the result, and registering service instances. A caller without permission could otherwise learn something about these
+	// keys.
 	if measuresResult || registers {
 		if err := n.authorizeEarly(ctx, t); err != nil {
 			return kv.TxnResult{}, err

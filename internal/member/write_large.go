@@ -72,7 +72,7 @@ func (n *Node) sendValues(ctx context.Context, id machine.UploadID, values [][]b
 	return nil
 }
 
-// discardTimeout limits how long a failed large write waits for the removal of its stored values.
+// discardTimeout limits how long a failed write of large values waits until the pieces that it has already uploaded are deleted.
 const discardTimeout = time.Second / 2
 
 // discardUpload removes the stored pieces of a failed large write, even if ctx has ended. If the
@@ -99,7 +99,8 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 // reserveUpload reserves memory for large values. If the history of old revisions leaves too little
 // free memory, reserveUpload first compacts the history.
 func (n *Node) reserveUpload(ctx context.Context, size int64) error {
-	// A running compaction can free the history just after BeginUpload has counted it as used, so read its size first.
+	// Read the size of the revision history before calling BeginUpload. Otherwise a concurrent compaction could shrink the history after
+	// BeginUpload has counted it as used memory, and the variable reclaimable would be too low.
 	retain := n.memory.MinHistory()
 	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
 	err := n.memory.BeginUpload(ctx, size)

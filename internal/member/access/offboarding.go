@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Offboard implements [wiring.Access]. It lists the credentials to end, ends them, and then repeats both steps. The repetition
-// is necessary because the owner can use a credential to create new ones until it has ended.
+// Offboard implements [wiring.Access]. It lists the credentials that must be revoked or deleted, revokes or deletes them, and then
+// repeats both steps. The repetition is necessary because the owner can use a credential to create new ones as long as it is valid.
 func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiring.OffboardingStep, _ error) {
 	const maxRounds, parallel = 10, 64
 	if time.Until(r.KeepBefore) > time.Minute { // clocks differ
@@ -79,7 +79,7 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
-	// A credential is considered old if the audit log has no recent record of it. Refuse to rely on that if the audit log is
+	// A credential is considered old if the audit log shows no recent creation or change of it. Do not rely on that if the audit log is
 	// incomplete, because someone who has stolen a credential may have erased the record.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
@@ -132,7 +132,8 @@ func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map
 	return changed, gap, nil
 }
 
-// end executes one action of an offboarding, such as the revocation of a token. It succeeds if the credential is already gone.
+// end executes one action of an offboarding (the removal of someone's access), such as revoking a token. It also succeeds if the
+// credential no longer exists.
 func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
 	change := auth.Change{Op: auth.SetPassword, Name: s.User} // an empty hash accepts no password
 	switch {

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// SecretKeys implements [wiring.Access]. Without a majority, it returns the rules that this member knows.
+// SecretKeys implements [wiring.Access]. It returns the rules that say which keys hold secrets. If no majority is reachable, it returns
+// this member's local copy of the rules.
 func (a *Access) SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []string, _ error) {
 	short, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
 	defer cancel()

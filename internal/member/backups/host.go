@@ -62,7 +62,7 @@ func HostOf(node Owner) *Host { return node.backupHost() }
 // Snapshot returns a snapshot with all entries that were applied before the call.
 func (h *Host) Snapshot(ctx context.Context) (snapshot.Meta, error) { return h.Replica.Snapshot(ctx) }
 
-// Leads returns the cluster ID, and the term if the member is the leader.
+// Leads returns the cluster ID and the current Raft term. The returned term is 0 unless this member is the leader.
 func (h *Host) Leads() (cluster, term uint64) {
 	return uint64(h.Machine.Cluster()), h.Replica.Leadership().Term
 }
@@ -93,8 +93,8 @@ func (h *Host) Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error) {
 	return h.Log.Entries(lo, hi, maxBytes)
 }
 
-// SendTo writes a snapshot file to w. An open file occupies the disk even after its removal, so SendTo
-// stops if the disk is full and the member has removed the file.
+// SendTo writes a snapshot file to w. It aborts if the disk is full and the member has deleted that file in the meantime, because a
+// deleted file still occupies disk space while it is open.
 func (h *Host) SendTo(index uint64, w io.Writer) error {
 	return h.Snapshots.SendTo(index, snapshotReleaser{host: h, index: index, w: w})
 }

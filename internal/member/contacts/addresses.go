@@ -147,7 +147,8 @@ func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	return a.listed
 }
 
-// learn records the addresses that another member of this cluster has sent in the card other. own is the card of this member.
+// learn records the peer addresses that another member of this cluster has sent. The parameter other is the [Card] (self-description) of
+// that member, and the parameter own is the Card of this member.
 func (a *Addresses) learn(own, other *Card) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

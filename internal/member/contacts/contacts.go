@@ -61,7 +61,7 @@ type Host struct {
 	Histories *Histories
 	// Interval is the shortest time between two calls of [Exchange.Round]. It equals the election timeout.
 	Interval time.Duration
-	// Call sends a card to the process at addr, and returns its card.
+	// Call sends this member's [Card] to the process at addr, and returns the Card with which that process responds.
 	Call func(ctx context.Context, addr string, own *Card) (*Card, error)
 	// PeerAddrs returns all known addresses of a member.
 	PeerAddrs func(kv.Member) []string

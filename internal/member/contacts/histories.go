@@ -22,11 +22,11 @@ const (
 	otherExpiry = 10 * time.Minute
 	maxOthers   = 64
 
-	// neighbourRounds is how long this member retains the last card of another member of its own cluster, in units of
-	// [HistoriesConfig.Interval].
+	// neighbourRounds is how long this member remembers the last [Card] (self-description) that another member of the same cluster has
+	// sent. The unit is [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
-	// decisionRounds is how long a member tells the other members of its cluster that an operator has chosen to keep their
-	// data (see [Card.Decided]), in units of [HistoriesConfig.Interval].
+	// decisionRounds is how long a member announces that an operator has resolved a conflict between clusters in favor of this member's
+	// cluster; see [Card.Decided]. The unit is [HistoriesConfig.Interval].
 	decisionRounds = 12 * slowRounds
 	// silentRounds is how many consecutive attempts to contact a member of a conflicting cluster (see [Histories]) must fail before
 	// that member counts as gone. It is more than 1, because a running member can also miss a single request.
@@ -36,7 +36,8 @@ const (
 // HistoriesConfig configures [Histories].
 type HistoriesConfig struct {
 	Member kv.MemberID
-	// Keep and Rejoin are the options with which an operator selects or discards the data of this member.
+	// Keep and Rejoin are the options with which an operator resolves a conflict between clusters. Keep retains the data of this member,
+	// and Rejoin discards it.
 	Keep, Rejoin bool
 	// Interval is the election timeout.
 	Interval time.Duration
@@ -82,9 +83,9 @@ type other struct {
 	memberfile.Other
 	last time.Time // the time of its last card, or the start of this process
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
-	// abandoned is true if this member of a conflicting cluster is forgotten as soon as it stops responding. It is set when an
-	// operator chooses to keep the data of our cluster, or discards the data of a member of the conflicting cluster. It applies only
-	// if the member has not reported a leader since that decision.
+	// abandoned is true if this member of a conflicting cluster is to be forgotten as soon as it stops responding. It is set
+	// when an operator chooses to keep the data of the local cluster, or discards the data of a member of the conflicting cluster. It
+	// applies only if the member has not reported a leader since that decision.
 	abandoned bool
 	missed    int // rounds since its last card
 }
@@ -146,16 +147,16 @@ func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// The sender does not know of the last disaster recovery. It is one of three things: the old process of the member from whose
-	// data the cluster was recovered, a member that the recovery has removed, or a current member that has not learned of the
-	// recovery yet. Accept only the third.
+	// The sender does not know of the last disaster recovery. There are three possible senders. The first is the old process of the
+	// member whose data the recovery has used. The second is a member that the recovery has removed. The third is a current member that
+	// has not learned of the recovery yet. Accept only the third.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
 	return !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == s.Member })
 }
 
-// recovered reports whether one of the given disaster recoveries has used the data of the member with this ID.
+// recovered reports whether one of the given disaster recoveries has rebuilt the cluster from the data of the member with the given ID.
 func recovered(all []memberfile.Recovery, id kv.MemberID) bool {
 	return slices.ContainsFunc(all, func(r memberfile.Recovery) bool { return kv.MemberID(r.Member) == id })
 }
@@ -262,9 +263,9 @@ func (h *Histories) forget(addrs []string) {
 	}
 }
 
-// abandon records that an operator has chosen, at the time decided, to keep the data of this member's cluster. It marks the members
-// of conflicting clusters as abandoned, so that they are forgotten once they stop responding. It skips those that have reported a
-// leader after that time.
+// abandon records that an operator has resolved a conflict between clusters in favor of this member's cluster. The parameter decided is
+// the time of that decision. The members of the other clusters are marked, so that they are forgotten once they stop responding. Members
+// that have reported a leader after the decision are not marked.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
 		o.abandoned = o.abandoned || !o.led.After(decided)
@@ -312,8 +313,8 @@ func (h *Histories) targets() (addrs []string) {
 	return addrs
 }
 
-// endRound runs after this member has contacted the other processes, which it started to do at the time began. endRound deletes each
-// outdated [Card], and forgets the members of conflicting clusters that have been silent for too long.
+// endRound runs after this member has exchanged a [Card] with the other processes. The parameter began is the time at which the exchange
+// started. endRound deletes outdated cards, and forgets the members of conflicting clusters that have been silent for too long.
 func (h *Histories) endRound(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -349,9 +350,9 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// Record whether the options Rejoin and Keep may resolve the conflict at the next start. An option may do so only if it is
-	// not set now. Otherwise an option that an operator has set earlier and forgotten would discard or select the data at an
-	// ordinary restart.
+	// Record whether the options Rejoin and Keep may resolve the conflict between clusters at the next start. An option may do so only
+	// if the member is currently running without it. Otherwise an option that an operator has set earlier and forgotten would discard or
+	// keep the data at an ordinary restart.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

@@ -135,7 +135,8 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	return all, ctx.Err()
 }
 
-// merge adds the events and problems that the member m has recorded to all. It converts their times to the clock of this member.
+// merge copies the events and problems that the member m has recorded into the combined diagnosis, the parameter all. It converts their
+// times to the clock of this member.
 func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Duration) {
 	offset := cmp.Or(m.Clock, new(time.Duration)).Milliseconds()
 	event := func(at int64, text string) {

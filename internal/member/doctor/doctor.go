@@ -207,9 +207,9 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	}
 }
 
-// lingering wraps the diagnostic check examine. The wrapper continues to report an unreachable member or a bad connection for the
-// duration [wiring.Linger] after examine has last detected it, because packet loss shows in only some measurements. In such a
-// repeated [kv.Finding], the field Ended is the time of the last detection.
+// lingering wraps a diagnostic check, the function examine. The wrapper keeps reporting an unreachable member or a bad connection for
+// some time ([wiring.Linger]) after the check has last detected it. The reason is that packet loss shows in only some measurements. In
+// such a repeated [kv.Finding], the field Ended is the time of the last detection.
 func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
 	type measurement struct {
 		kv.Finding

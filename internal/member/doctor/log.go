@@ -13,9 +13,10 @@ import (
 // A [Record] stores the warnings and errors that the member logs, and no other log messages. The following lists of message
 // prefixes define the exceptions to this rule.
 var (
-	// recorded contains the messages that are recorded although they are no warnings.
+	// recorded contains the prefixes of the log messages that a [Record] stores although they are neither warnings nor errors.
 	recorded = []string{"member starts", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed"}
-	// ignored contains the warnings that are not recorded, because they are frequent or can contain keys.
+	// ignored contains the prefixes of the warnings that a [Record] does not store, because they are frequent or can contain
+	// keys.
 	ignored = []string{"slow request", "a write violates", "a function that observes"}
 )
 

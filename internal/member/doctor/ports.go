@@ -124,8 +124,8 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	return nil
 }
 
-// closedToNewConnections tests the peer ports of the members that have sent no report. A firewall can keep established
-// connections, so that the cluster works until a member restarts.
+// closedToNewConnections tests whether the peer ports accept new connections. It tests only the members whose status is missing in the
+// overview o. A firewall can block new connections but allow established ones, so that the problem is hidden until a member restarts.
 func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []kv.Finding {
 	if !d.runs.Load() || d.host.Transport == nil {
 		return nil

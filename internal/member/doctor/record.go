@@ -33,8 +33,8 @@ type episode struct {
 	kv.Finding
 	FirstProblem string `json:"first_problem,omitempty"`
 	FirstNext    string `json:"first_next,omitempty"`
-	// Quiet is the time, in milliseconds since 1970, since which the problem is no longer measured although it is still
-	// reported as current (see [wiring.Linger]). It is 0 while the problem is measured.
+	// Quiet is the time at which the measurements stopped finding the problem, in milliseconds since 1970. The problem is still reported
+	// as current for some time after that; see [wiring.Linger]. Quiet is 0 while the measurements find the problem.
 	Quiet int64 `json:"quiet_ms,omitempty"`
 }
 
@@ -44,8 +44,8 @@ type Record struct {
 	history history
 	names   map[string]string // of the members, by ID
 	changed bool
-	// started is the time of the first call of the method lock in this process. checked is the time of the latest call. Of the
-	// two fields, only checked contains a reading of the monotonic clock.
+	// started is the time at which this process has first called [Record.lock]. The field checked is the time of the latest
+	// call. Only the field checked contains a reading of the monotonic clock.
 	started int64
 	checked time.Time
 }
@@ -74,9 +74,9 @@ func (r *Record) lock() int64 {
 	return t.UnixMilli()
 }
 
-// followClock corrects the recorded times after the system clock has jumped by step milliseconds. It shifts only the times
-// that this process has recorded. Times that were recorded with a wrong clock thereby become right when the clock is
-// corrected.
+// followClock corrects the recorded times after the system clock has jumped. The parameter step is the size of the jump in milliseconds.
+// Only the times that this process has recorded are shifted. Times that were recorded with a wrong clock thereby become right when the
+// clock is corrected.
 func (r *Record) followClock(step int64) {
 	move := func(times ...*int64) {
 		for _, t := range times {
@@ -107,8 +107,8 @@ func appendBounded[T any](all []T, limit int, more ...T) []T {
 	return slices.Delete(all, 0, max(0, len(all)-limit))
 }
 
-// addEvent records an event. If repeats is true and the message has occurred often, the event replaces its latest repetition.
-// A flood of warnings would otherwise displace the event that shows their cause.
+// addEvent records an event. If the parameter repeats is true and the same message has already occurred often, the new event overwrites
+// the latest event with that message. A flood of warnings would otherwise displace the event that shows their cause.
 func (r *Record) addEvent(message, details string, repeats bool) {
 	const recent, kept = 30, 5
 	now := r.lock()
@@ -201,8 +201,8 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	return slices.Delete(all, i, i+1), true
 }
 
-// recurrence is how far back earlier occurrences of a current problem are always reported, even if the caller asks for a
-// shorter period. This makes a crash loop visible.
+// recurrence is a period before the present. If a current problem has also occurred within this period, these occurrences are always
+// reported, even if the caller asks for a shorter period. This makes a crash loop visible.
 const recurrence = 10 * time.Minute
 
 // since returns a copy of the events, slow requests and problems of the last period d, and of all problems that still exist. It

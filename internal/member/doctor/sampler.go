@@ -19,7 +19,7 @@ const (
 	maxSampled, maxListed, maxSampledKey = 4096, 30, 1024
 )
 
-// Sampler counts the keys in the requests of clients while an administrator asks for them.
+// Sampler counts how often clients use each key. It counts only while an administrator's request for such a sample is running.
 type Sampler struct {
 	active atomic.Pointer[sample]
 }
@@ -98,7 +98,8 @@ func (s *sample) add(ctx context.Context, kind kv.OpKind, key, end []byte, bytes
 	s.uses[use] = u
 }
 
-// sample starts a sample, or shares the one that is running.
+// sample counts the keys that clients use for a while, and returns the counts. If such a count is already running, sample returns its
+// result instead of starting another.
 func (s *Sampler) sample() (uses []kv.KeyUse) {
 	active := s.active.Load()
 	for active == nil {

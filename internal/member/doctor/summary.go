@@ -103,9 +103,9 @@ func mayCause(cause, effect kv.Finding) bool {
 	return slices.Contains(strings.Fields(kinds), effect.Kind)
 }
 
-// coincide reports whether the problem cause existed during every occurrence of the problem effect. The result is false if
-// cause has ended and effect has not, because a past problem must not hide a current one. Times are compared with a tolerance,
-// because a member can report its crash only after it has restarted.
+// coincide reports whether one problem, the suspected cause, existed during every occurrence of another, the suspected effect. The
+// result is false if the cause has ended and the effect has not, because a past problem must not hide a current one. Times are compared
+// with a tolerance, because a member can report its crash only after it has restarted.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
 	if cause.Ended != 0 && effect.Ended == 0 {
 		return false

@@ -36,9 +36,8 @@ type callSettings struct {
 	// count is a callback that runs for each finished API call, before the observers are called.
 	// See [Events.Listen].
 	count atomic.Pointer[func(observe.API)]
-	// The field enabled is true if API calls are measured. The field api is true if an observer has
-	// the callback API. The field traces is true if an observer has the callback Traced or
-	// Proposal.
+	// These flags say what must be recorded. The flag enabled is true if API calls are measured. The flag api is true if an observer has
+	// set its callback field API. The flag traces is true if an observer has set its callback field Traced or Proposal.
 	enabled, api, traces atomic.Bool
 }
 

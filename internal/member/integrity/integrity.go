@@ -91,7 +91,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// publish regularly passes the most serious fault to the replica.
+// publish regularly tells the Raft replica the most serious current problem of the data directory, such as a hung or full disk.
 func (c *checker) publish(ctx context.Context) error {
 	for sleep(ctx, poll) {
 		fault := replica.NoFault
@@ -114,8 +114,8 @@ func (c *checker) publish(ctx context.Context) error {
 	return nil
 }
 
-// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced. It does so only once the other
-// members work without this one, because this member's memory could otherwise contain the last copy of the data.
+// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced. It first waits until a majority of
+// the voters works without this member. Until then, this member's memory may contain the last copy of the data.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
 	since := time.Now()
@@ -208,7 +208,7 @@ func (c *checker) probeDisk(ctx context.Context) error {
 	return nil
 }
 
-// pacer is a writer that discards its input at the rate readRate.
+// pacer is an io.Writer that discards its input. It accepts at most readRate bytes per second, and so limits how fast files are checked.
 type pacer struct {
 	ctx   context.Context
 	bytes int64 // all input
@@ -313,7 +313,8 @@ func (c *checker) replaceFiles(ctx context.Context) error {
 	return h.Replica.FreeDiskSpace(ctx)
 }
 
-// lastRepair replaces damaged files before a clean stop. This is the last chance, because the stop loses the state in memory.
+// lastRepair rewrites damaged files from the state in memory before a clean stop. After the stop, that state is no longer available for
+// a repair.
 func (c *checker) lastRepair() {
 	h := &c.host
 	ctx, cancel := context.WithTimeout(context.Background(), minPause*c.unit)

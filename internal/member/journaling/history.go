@@ -19,8 +19,8 @@ var _ kv.History = (*Service)(nil)
 // maxHistoryQueries is the number of queries that read the journal at the same time. Others wait.
 const maxHistoryQueries = 4
 
-// query waits until this member can serve a read with the consistency level, and then calls run. If the caller lacks a
-// permission, query reports that to the observers.
+// query waits until this member can serve a read at the given read level, and then calls the function run. If the client lacks a
+// permission, query reports that error to the observers.
 func (s *Service) query(ctx context.Context, level kv.ReadLevel, run func() error) error {
 	if level > kv.Eventual {
 		return kv.Errorf(kv.InvalidArgument, "invalid read level %d", level)
@@ -98,8 +98,8 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		return v, subject.CheckKeys(kv.ReadAccess, q.Key, q.End)
 	}
 	if permitted, err := subject.Prefixes(q.Own); err == nil {
-		// The journal stores the revisions for prefixes with a quota in separate series. Each revision in such a series
-		// changes a key under such a prefix, so it can be the caller's own change only if the caller may write that prefix.
+		// The journal stores the revisions that change a key prefix with a quota in separate series of files. The caller can have
+		// written such a revision only if it may write to that prefix.
 		v.Scope = func(prefix string) bool {
 			if !permitted(prefix) {
 				return false

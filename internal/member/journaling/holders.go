@@ -32,8 +32,9 @@ const silentPause = 10 * time.Second
 // isLocal reports whether a gap may exist only on this member, so that other members can have its records.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
-// nameHolders sets the fields Holder and HolderAddr of each gap to the member that has the most of the records that are
-// missing here. Only the revisions between from and to count. If to is 0, there is no upper bound.
+// nameHolders finds, for each range of records that this member's journal lacks, the member that has most of these records. It stores
+// that member in the fields Holder and HolderAddr of the gap. The parameters from and to limit the revisions that count; to == 0 means
+// no upper limit.
 func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, to kv.Revision) {
 	if !slices.ContainsFunc(gaps, isLocal) {
 		return

@@ -24,14 +24,14 @@ type (
 		// File and Offset request a part of a file.
 		File   string `json:"file,omitempty"`
 		Offset int64  `json:"offset,omitempty"`
-		// PurgedOf asks how many purges the receiver has executed on its journal files. The value is the ID of the history;
-		// see [machine.History].
+		// PurgedOf, if set, asks the receiver how many purge commands it has executed on its journal files. The value identifies the
+		// journal; it is a [machine.History.ID].
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
-		// MissingOf asks which journal records the receiver still has to copy from other members. Its value is the
-		// [machine.History.ID] of the journal.
+		// MissingOf, if set, asks the receiver which journal records it still has to copy from other members. The value identifies the
+		// journal; it is a [machine.History.ID].
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
-		// GapsOf asks for all gaps in the journal of the receiver. The value is the ID of the history. Members of version
-		// 0.2.0 reject both GapsOf and Search.
+		// GapsOf, if set, asks the receiver which ranges of records its journal lacks. The value identifies the journal; it is a
+		// [machine.History.ID]. Members of version 0.2.0 reject requests with the field GapsOf or Search.
 		GapsOf uint64  `json:"gaps_of,string,omitempty"`
 		Search *search `json:"search,omitempty"`
 	}
@@ -216,8 +216,8 @@ func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 }
 
 const (
-	// handoverWait is the longest time for which RemoveMember waits until the remaining members have copied
-	// the history records that only the removed member has.
+	// handoverWait limits how long RemoveMember waits for history records to be copied. These are the records that exist only on the
+	// member that is being removed.
 	handoverWait = 3 * time.Second
 	handoverPoll = 100 * time.Millisecond
 	// handoverCallTimeout limits each request that AwaitHandover sends to a member. It is short, because a member that is being

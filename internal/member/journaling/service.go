@@ -64,7 +64,7 @@ type Service struct {
 	replayEnd uint64
 	// queries is a semaphore that limits the number of concurrent queries.
 	queries chan struct{}
-	// silent maps the ID of a member to the time at which it last failed to report its gaps.
+	// silent maps the ID of a member to the last time at which it did not answer the question which journal records it lacks.
 	silent sync.Map
 }
 
@@ -105,7 +105,8 @@ func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results 
 	}
 }
 
-// Snapshot syncs the journal before the snapshot is complete, because a restart no longer replays the earlier entries.
+// Snapshot syncs the journal to disk before the snapshot of the state machine is complete. After that, a restart no longer replays the
+// log entries in the snapshot, so their journal records could not be recreated.
 func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func()) {
 	writeState, release := m.Machine.Snapshot()
 	return func(w io.Writer) error {
@@ -118,9 +119,9 @@ func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func(
 const (
 	// journalDelay is how long [Service.Write] collects records before it passes them to the journal.
 	journalDelay = 20 * time.Millisecond
-	// journalFlush is the time after which an incomplete block is written.
+	// journalFlush is the time after which the journal writes a partly filled block of records from memory to its file.
 	journalFlush = 5 * time.Second
-	// journalVerify is the interval at which the checksums of one segment are compared.
+	// journalVerify is the interval at which the journal verifies the checksums of one of its segment files.
 	journalVerify = time.Minute
 )
 
@@ -204,11 +205,11 @@ func (s *Service) Maintain(ctx context.Context) error {
 const (
 	// logReserve is the free space that the journal leaves for new files of the Raft log.
 	logReserve = 128 << 20
-	// fullDiskStep is the size by which the journal shrinks while the log cannot allocate space.
+	// fullDiskStep is the number of bytes that are deleted from the journal at a time while the disk is too full for the Raft log.
 	fullDiskStep = 32 << 20
-	// smallJournal is the size up to which the journal is kept on a nearly full disk, as long as the Raft log can still
-	// allocate space. Deleting such a small journal would lose the latest changes, and would not free enough space for a
-	// snapshot.
+	// smallJournal is the size in bytes up to which the journal is not deleted to make space on a nearly full disk. This exemption ends
+	// when the Raft log can no longer allocate space. Deleting such a small journal would lose the latest changes, and would not free
+	// enough space for a snapshot.
 	smallJournal = 1 << 20
 )
 

@@ -28,7 +28,7 @@ type Host struct {
 	ID      kv.MemberID
 	Machine *machine.Machine
 	Tokens  kv.AccessTokenStore
-	// Members is a linearizable read, and Caller identifies the client of a request.
+	// Members returns the member list after a linearizable read. The next field, Caller, identifies the client of a request.
 	Members func(context.Context) ([]kv.Member, error)
 	Caller  func(context.Context) *kv.Caller
 	Propose func(ctx context.Context, encode func([]byte) []byte) (any, error)
@@ -64,7 +64,7 @@ func (h *Host) Attach(s Service) { h.service.Store(&s) }
 
 var errNoService = kv.Errorf(kv.Unsupported, "the member is starting, or its program does not manage keys: %w", kv.ErrUnsupported)
 
-// Rotate passes the request of a caller with the role root to the service.
+// Rotate passes a request to rotate the cryptographic keys to the attached [Service]. The caller must have the role root.
 func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotationResult, err error) {
 	if _, err := h.Members(ctx); err != nil { // a linearizable read, so that a revoked token is rejected below
 		return none, err

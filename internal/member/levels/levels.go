@@ -37,7 +37,7 @@ func (a *Admin) admit(ctx context.Context, right kv.Right) error {
 	return a.Authorize(ctx, right)
 }
 
-// reportWait is how long RaiseLevel waits for members that have just started to report the feature level that they support.
+// reportWait is how long RaiseLevel waits for a newly started member to publish the highest feature level that it supports.
 const reportWait = 2 * time.Second
 
 func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
@@ -74,9 +74,9 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	return nil
 }
 
-// change returns the change of the cluster settings that raises the feature level. From feature level 3, the autopilot demotes
-// voters if there are more than its target number. If that target still has its default, change therefore raises it to the
-// current number of voters, rounded down to an odd number. Otherwise the autopilot would undo the promotions of an operator.
+// change returns the change of the cluster settings that raises the feature level. From feature level 3, the autopilot demotes voters if
+// there are more than its target number. This could undo promotions that an operator has made. If the target still has its default, the
+// result therefore also raises it to the current number of voters, rounded down to an odd number.
 func (a *Admin) change(level uint32) machine.SettingsChange {
 	c := machine.SettingsChange{Level: &level}
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))

@@ -104,7 +104,7 @@ func (ms *Membership) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	return nil
 }
 
-// ChangeMembers checks the right of the caller, and makes all changes in one step.
+// ChangeMembers makes all given membership changes atomically. The caller needs the permission to manage the cluster.
 func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.MemberChange) error {
 	c := ms.host.Events.Begin(ctx, new(events.Call), observe.OpMember)
 	err := ms.host.Access.CheckRight(ctx, kv.ManageCluster)
@@ -170,8 +170,9 @@ var errIncomplete = &kv.Error{
 		"keep the previous members running, because the others may still need their votes",
 }
 
-// changeAndComplete changes the membership. After a removal or a demotion, the caller may destroy the member, so
-// changeAndComplete waits until such a change is complete. Other changes do not wait, because a new voter may not run yet.
+// changeAndComplete changes the membership. After a removal or a demotion, it also waits until the new voters have stored that the
+// change is committed, because the caller may then destroy the affected member. It does not wait after other changes, because a new
+// voter may not be running yet.
 func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.MemberChange) error {
 	err := ms.changeAsLeader(ctx, 0, changes)
 	releasesMember := slices.ContainsFunc(changes, func(c machine.MemberChange) bool {

@@ -44,8 +44,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 		case <-time.After(pause):
 		}
 	}
-	// A learner can replace this voter before it has copied the history records, so wait for that copy if this member only
-	// stops. A member that leaves the cluster waits for the copy in RemoveMember instead.
+	// A learner can replace this voter before the learner has copied this member's history records. If this member only stops, wait here
+	// for that copy. A member that leaves the cluster waits for the copy in RemoveMember instead.
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
@@ -59,7 +59,7 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 func (ms *Membership) isNeeded(ctx context.Context) bool {
 	s := ms.host.Replica.Status()
 	request := departRequest{Member: ms.host.ID}
-	// Count the members in the member list and not in the Raft status s, because s omits a voter that is being demoted.
+	// Take the number of members from the member list, because the Raft status s omits a voter that is being demoted.
 	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 {
 		return false
 	}
@@ -72,7 +72,7 @@ func (ms *Membership) isNeeded(ctx context.Context) bool {
 		err = ms.host.Peers.Call(ctx, addr, request, &response)
 	}
 	if err != nil {
-		// The request may have failed because of a leadership transfer. Keep this member running if a later request can
+		// The request to the leader may have failed because of a leadership transfer. Keep this member running if a later request can
 		// succeed, and if there is a learner that could replace this member as a voter.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		return canRetry && slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
@@ -80,8 +80,8 @@ func (ms *Membership) isNeeded(ctx context.Context) bool {
 	return response.Needed
 }
 
-// reachesMajority reports whether this member and its connected peers contain a majority of the voters. It is false for the last
-// members of a cluster that shuts down, so they stop without a wait.
+// reachesMajority reports whether this member and its connected peers include a majority of the voters. When a whole cluster shuts down,
+// the result is false on the last members, so they do not wait to be replaced before they stop.
 func (ms *Membership) reachesMajority() bool {
 	voters := ms.host.Replica.Status().Voters
 	reached := []uint64{uint64(ms.host.ID)}

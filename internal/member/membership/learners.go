@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// unfitExpiry is the time after which the autopilot tries again to promote a learner that had no space, in election
-// timeouts.
+// unfitExpiry is how long the autopilot waits before it tries again to promote a learner that lacked disk space or memory. The unit is
+// the election timeout.
 const unfitExpiry = 10
 
 // unfitLearners contains the learners that this member has refused to promote to voters, each with the reason.
@@ -48,7 +48,7 @@ func (u *unfitLearners) reason(id kv.MemberID) string {
 // learner that is low on memory responds slowly.
 const statusAttempts = 5
 
-// learnerStatus returns nil if the learner does not respond.
+// learnerStatus requests the status of the learner m. It returns nil if the learner does not respond.
 func (ms *Membership) learnerStatus(ctx context.Context, m kv.Member) *kv.MemberReport {
 	connected := func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID && p.Connected }
 	for attempt := 1; ; attempt++ {

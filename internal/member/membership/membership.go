@@ -57,7 +57,8 @@ type Membership struct {
 	unfit     unfitLearners
 }
 
-// New returns the membership of a member. The caller runs PublishPlacement and RunAutopilot.
+// New returns the Membership of a member. The caller must run the background loops [Membership.PublishPlacement] and
+// [Membership.RunAutopilot].
 func New(h Host) *Membership {
 	ms := &Membership{host: h}
 	ms.autopilot = autopilot.New(autopilot.Config{Cluster: ms, Interval: h.ElectionTimeout, Logger: h.Log})

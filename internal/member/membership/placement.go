@@ -16,8 +16,9 @@ import (
 // NeverVoteFeature names the option NeverVote in error messages.
 const NeverVoteFeature = "a member that never votes"
 
-// PublishPlacement writes the zone of this member, and whether it may vote, to the member list. Below feature level 3,
-// it waits until the level is raised, or ends a member that must never vote.
+// PublishPlacement writes the zone of this member, and whether it may vote, to the member list. This needs feature level 3, so
+// PublishPlacement waits while the cluster has a lower one. If the member has the option NeverVote, PublishPlacement does not wait but
+// returns an error, which stops the member.
 func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	warned := false
 	for {
@@ -45,8 +46,8 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	}
 }
 
-// isLevelTooLow reports whether the feature level is the cause of an error of publishOnce. A conflict of clusters causes the
-// same error code, and must not end the member.
+// isLevelTooLow reports whether publishOnce has failed with err because the cluster's feature level is too low. The error code alone is
+// not sufficient, because a conflict with another cluster has the same code and must not stop the member.
 func (ms *Membership) isLevelTooLow(err error) bool {
 	if kv.CodeOf(err) != kv.FailedPrecondition {
 		return false
@@ -128,7 +129,7 @@ func (ms *Membership) DemoteMember(ctx context.Context, id kv.MemberID) error {
 	return ms.ChangeMembers(ctx, machine.MemberChange{Op: machine.DemoteMember, Member: kv.Member{ID: id, Demoted: true}})
 }
 
-// RemoveIfAbsent removes the members if all of them are learners that do not respond.
+// RemoveIfAbsent removes the given members from the cluster, but only if all of them are learners that do not respond.
 func (ms *Membership) RemoveIfAbsent(ctx context.Context, members []kv.Member) error {
 	if ms.host.OperatorManaged || slices.ContainsFunc(members, func(m kv.Member) bool { return !m.Learner }) {
 		return nil

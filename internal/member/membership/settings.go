@@ -45,7 +45,7 @@ func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopil
 	})
 }
 
-// Unless returns p, or nil if it points to the value old.
+// Unless returns the pointer p, or nil if *p equals the parameter old. It is used to omit unchanged settings from a change.
 func Unless[T comparable](p *T, old T) *T {
 	if p != nil && *p == old {
 		return nil
@@ -53,7 +53,7 @@ func Unless[T comparable](p *T, old T) *T {
 	return p
 }
 
-// AddPlacement checks the settings of the autopilot that need feature level 3, and adds them to c.
+// AddPlacement validates the autopilot settings that need feature level 3, and adds them to the settings change c.
 func AddPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter time.Duration, leaderZone string) error {
 	outOfRange := removeAfter < time.Second || removeAfter > kv.MaxTTL
 	if removeAfter != 0 && outOfRange {

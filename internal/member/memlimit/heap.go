@@ -45,8 +45,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 		live = objects
 	}
 	permanent := func() int64 {
-		// The subtraction can give too low a value, because temporary() counts the memory that requests have reserved, and
-		// they can use less than that. In that case, the previous sample is more accurate.
+		// Subtracting temporary() from the heap size can give too low a value, because it counts the memory that requests have reserved,
+		// and they can use less than that. In that case, the previous sample is more accurate.
 		if n := len(h.samples); n > 0 {
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}

@@ -38,13 +38,13 @@ const (
 	// keeps memory free for client connections (see [resources.ClientMemoryDivisor]), which can allocate it faster than a
 	// compaction could free it.
 	tightHistory = 16
-	// Until a garbage collection has confirmed that the member is full, clients can write up to
-	// 1/collectShare of the limit beyond [Monitor.Usable].
+	// Clients can write a little beyond [Monitor.Usable] until a garbage collection has confirmed that the memory is really used up. The
+	// excess is at most 1/collectShare of the memory limit.
 	collectShare = 32
-	// Admit reads the size of the state again when clients have written 1/checkShare of the limit.
+	// [Monitor.Admit] measures the size of the replicated state again each time clients have written 1/checkShare of the memory limit.
 	checkShare = 256
-	// While writes are rejected, the history of revisions is compacted completely if it exceeds both
-	// 1/fullHistory of the lowest memory limit and minHistory bytes.
+	// While writes are rejected for lack of memory, all old revisions are compacted if they are large enough. Their size must exceed two
+	// thresholds: the lowest memory limit divided by fullHistory, and minHistory bytes.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -304,8 +304,9 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	return configured
 }
 
-// isTight reports whether memory is scarce: new client connections alone could raise the memory use to [Monitor.resumeLevel], the
-// threshold below which a member that has reached its memory limit accepts writes again. mu must be held.
+// isTight reports whether memory is scarce. This is the case if new client connections alone could raise the memory use to
+// [Monitor.resumeLevel]. That is the threshold below which a member accepts writes again after it has reached its memory limit. mu must
+// be held.
 func (m *Monitor) isTight() bool {
 	return m.used+m.limit/resources.ClientMemoryDivisor >= m.resumeLevel()
 }

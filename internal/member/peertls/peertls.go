@@ -124,8 +124,8 @@ const (
 // ErrOtherSecret means that the certificate of the other process is derived from another secret.
 var ErrOtherSecret error = &HandshakeError{Reason: otherSecret}
 
-// explain returns a [HandshakeError] if the cause of err is known, otherwise err. The text includes err,
-// unless err is about an authority that is derived from the cluster secret.
+// explain converts err to a [HandshakeError] if its cause is known, and otherwise returns err unchanged. The message of the
+// HandshakeError includes that of err, unless err is about a certificate authority that is derived from the cluster secret.
 func (t *TLS) explain(err error) error {
 	var header tls.RecordHeaderError
 	var unknown x509.UnknownAuthorityError

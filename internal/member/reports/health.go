@@ -42,8 +42,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 	memory := rep.host.Memory.Condition()
 	caughtUp := lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
-	// The memory limit of a learner is a serious condition: the cluster continues to accept writes without the learner, so the
-	// learner's clients must use other members.
+	// Report a serious health problem if a learner has reached its memory limit. The cluster continues to accept writes without the
+	// learner, so the learner's clients must use other members.
 	if slices.Contains(s.Learners, uint64(rep.host.ID)) {
 		_, _, full := rep.host.Memory.Usage()
 		memory.Minor = !full

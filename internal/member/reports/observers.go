@@ -47,7 +47,8 @@ func (rep *Reporter) ReportStatus(ctx context.Context) error {
 		if rep.host.Transport != nil && o.Transport != nil {
 			rep.reportDropped(o, dropped)
 		}
-		// The margin prevents a status from being one interval late if the timer ends slightly early.
+		// Allow a margin in this comparison. Otherwise a timer that fires slightly early would delay the status report by a whole
+		// interval.
 		if now := time.Now(); o.Status != nil && now.Sub(lastStatus) >= observe.StatusInterval-reportInterval/2 {
 			lastStatus = now
 			o.Status(rep.statusEvent())

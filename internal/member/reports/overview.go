@@ -45,8 +45,8 @@ func (rep *Reporter) ReportOf(ctx context.Context, m kv.Member) *kv.MemberReport
 type memberStatus struct {
 	// Now is in milliseconds since 1970. Older programs omit it.
 	Now int64 `json:"now,omitempty"`
-	// Fault is the reason why the member cannot store writes, or "". It is used to explain the failure if no leader has sent
-	// the field Verdict.
+	// Fault is the reason why the member cannot store writes, or "". The cluster overview shows it if no leader has sent its own
+	// assessment of the members (the field Verdict).
 	Fault   string               `json:"fault,omitempty"`
 	Report  kv.MemberReport      `json:"report"`
 	Commits []stats.CommitSample `json:"marks"`
@@ -234,15 +234,16 @@ func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResul
 	}
 	result := statusResult{status: response.Status}
 	if response.Status.Now != 0 {
-		// Calculate the clock offset of the other member. It has read its clock at an unknown moment between the request and
-		// the response, so only the distance by which its time lies outside that interval counts as an offset.
+		// Calculate the offset of the other member's clock. That member has read its clock at an unknown moment between the request and
+		// the response. A time within this interval therefore counts as no offset. Otherwise the offset is the distance from the
+		// interval.
 		theirs := time.UnixMilli(response.Status.Now)
 		result.clock = new(max(0, time.Until(theirs)) + min(0, theirs.Sub(sent)))
 	}
 	return result
 }
 
-// IsSilent reports whether a request to a member gets neither a response nor an error.
+// IsSilent reports whether the member m hangs: a request to it gets neither a response nor an error.
 func (rep *Reporter) IsSilent(ctx context.Context, m kv.Member) bool {
 	return errors.Is(rep.requestStatus(ctx, m).err, peercall.ErrNoResponse)
 }

@@ -49,7 +49,8 @@ type Host struct {
 	AddReport func(*kv.MemberReport)
 }
 
-// Reporter creates the reports. It changes no replicated state, and is safe for concurrent use.
+// Reporter creates the status, statistics and health reports of a member. It changes no replicated state, and is safe for concurrent
+// use.
 type Reporter struct {
 	host        Host
 	history     stats.History
@@ -62,10 +63,10 @@ type Reporter struct {
 	equalSettings atomic.Pointer[map[string]string]
 }
 
-// New returns the reporter of a member. The caller runs SampleStats and ReportStatus.
+// New returns the Reporter of a member. The caller must run the background loops [Reporter.SampleStats] and [Reporter.ReportStatus].
 func New(h Host) *Reporter { return &Reporter{host: h} }
 
-// ReportCallers sets the function that returns the callers of the server.
+// ReportCallers sets the function that returns the usage statistics for each client of the API server.
 func (rep *Reporter) ReportCallers(source func() []kv.CallerUsage) { rep.serverCallers.Store(&source) }
 
 // ReportSettings sets the settings that should be equal on all members.

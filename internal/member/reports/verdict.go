@@ -68,7 +68,7 @@ func (rep *Reporter) AllWork() bool {
 	return !slices.ContainsFunc(slices.Collect(maps.Values(v.Members)), hasProblem)
 }
 
-// hearsLeader reports whether this member is connected to another one that leads.
+// hearsLeader reports whether another member is the leader and this member has a network connection to it.
 func (rep *Reporter) hearsLeader() bool {
 	leader := rep.host.Replica.Status().Leader
 	return rep.host.Transport != nil &&
@@ -80,7 +80,7 @@ type failure struct {
 	at    time.Time
 }
 
-// RecordFailure stores the error with which another member ends.
+// RecordFailure records that the member with the given ID has stopped because of an error. cause is the text of that error.
 func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
 	rep.failures.Store(id, failure{cause: fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), at: time.Now()})
 }

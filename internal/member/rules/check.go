@@ -140,9 +140,9 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayRead reports whether the caller may read the data that a schema violation is about. name identifies this data: it is one of the
-// given keys, or stands for all keys with the prefix name+"/", or both. The caller needs the read permission for the single key if
-// keys contains it, and for the prefix if keys contains a key with that prefix.
+// mayRead reports whether the caller may read the data that violates a schema. The parameter name can stand for a single key, for all
+// keys with the prefix name+"/", or for both. If the list keys contains the single key, the caller needs the read permission for that
+// key. If the list contains a key with the prefix, the caller needs the read permission for the prefix.
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })

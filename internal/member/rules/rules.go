@@ -42,8 +42,8 @@ func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 	return subject.HiddenPrefixes()
 }
 
-// admit returns an error unless the caller can change the quota or the schema of a key prefix. The parameter rule is the text that
-// error messages use for the quota or schema.
+// admit returns an error unless the caller can change the quota or the schema of a key prefix. The parameter rule names the quota or
+// schema in error messages.
 func (h *Host) admit(ctx context.Context, rule, prefix string) error {
 	if len(prefix) > kv.MaxRulePrefix {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of %s can have at most %d bytes", rule, kv.MaxRulePrefix)

@@ -9,7 +9,8 @@ const (
 	// A watch counts as busy if its last delivery contained several revisions, and its keys change more often than once per
 	// busyInterval.
 	busyInterval = 6 * time.Millisecond
-	// A pause of the watches with frequent changes lasts pausePerWatch for each watch in the queue, but at most maxPause.
+	// Watches with frequent changes pause between deliveries, to combine more events in one response. The length of the pause is
+	// pausePerWatch times the number of queued watches, but at most maxPause.
 	pausePerWatch = 25 * time.Microsecond
 	maxPause      = 25 * time.Millisecond
 	// The watches do not pause at all if the pause would be shorter than minPause. A small number of watches is therefore never
@@ -17,7 +18,7 @@ const (
 	minPause = time.Millisecond
 )
 
-// pace measures how often the range of a watch changes.
+// pace measures how often the keys that a watch observes change.
 type pace struct {
 	last time.Duration // time of the last delivery, since the creation of the Set
 	busy bool

@@ -27,7 +27,7 @@ type deferredCall struct {
 	call func()
 }
 
-// maxDeferral is the maximum number of watches that a deferred call waits for.
+// maxDeferral is the maximum number of queued watches that run before a function that was passed to [Watch.Defer] is called.
 const maxDeferral = 1024
 
 // maxIdleQueue limits the memory of an empty queue: its slice is released if it has a larger
@@ -62,7 +62,7 @@ func (q *queue) addDeferred(call func()) bool {
 	return n > 0
 }
 
-// startWorker starts a worker goroutine unless q.standby is set. q.mu must be held.
+// startWorker starts a worker goroutine, unless a newly started worker is still free (q.standby is true). q.mu must be held.
 func (q *queue) startWorker() {
 	if !q.standby {
 		q.standby = true

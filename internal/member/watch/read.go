@@ -45,7 +45,7 @@ func (r revisions) after(last kv.Revision) revisions {
 	return r
 }
 
-// upTo returns the revisions that are not above last.
+// upTo returns the subset of r that is less than or equal to the revision in the parameter last.
 func (r revisions) upTo(last kv.Revision) revisions {
 	r.to = min(r.to, last)
 	for len(r.list) > 0 && r.list[len(r.list)-1] > last {
@@ -210,7 +210,8 @@ func (w *Watch) readShared(list *[]*kv.SharedEvent, r revisions, limit *readLimi
 	})
 }
 
-// deliverBatches passes the changes of one read to the handler, in one batch per revision, and returns their number.
+// deliverBatches reads the changes of the revisions r, and passes them to the watch's handler in one batch per revision. It returns the
+// number of delivered events.
 func (w *Watch) deliverBatches(r revisions, limit *readLimit) (events int, more bool, err error) {
 	var buf [1]kv.WatchBatch // usually sufficient
 	batches, err := w.readBatches(buf[:0], r, limit)

@@ -36,8 +36,7 @@ type Set struct {
 
 	mu   sync.Mutex
 	open []*Watch
-	// unread contains the watches that are reading events. It is a slice, because a map would cost
-	// 4 % of the CPU time per event.
+	// unread lists the watches that are currently reading events. It is a slice, because a map would add 4 % to the CPU time per event.
 	unread []unreadEvents
 }
 
@@ -115,7 +114,7 @@ func (s *Set) setUnread(w *Watch, from kv.Revision) {
 	s.unread[w.unreadPosition-1].from = from
 }
 
-// clearUnread must be called once, after one or more calls of setUnread.
+// clearUnread records that the watch w has finished reading events. Call it once, after one or more calls of setUnread.
 func (s *Set) clearUnread(w *Watch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,7 +164,7 @@ func (s *Set) Parked() (open, idle int) {
 	return len(s.open), idle
 }
 
-// Lag describes a watch that has not delivered the revisions since From.
+// Lag describes a watch that is behind: it has not yet delivered the revisions that start at the field From.
 type Lag struct {
 	From      kv.Revision
 	Revisions int64

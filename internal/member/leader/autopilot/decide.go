@@ -105,7 +105,8 @@ type cluster struct {
 	respondingVoters int       // the number of voters in contact
 	deadVoters       []*Member // longest silence first
 	promotable       []*Member // learners that can replace any voter, smallest lag first
-	// namesakes are learners with the name of a silent voter, but another address. Each can replace only that voter.
+	// namesakes maps a voter that does not respond to a learner with the same name but another address. Such a learner may replace only
+	// that voter.
 	namesakes map[*Member]*Member // by voter
 }
 
@@ -165,12 +166,13 @@ func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
 
-// works reports whether the member is in contact with the leader and has no known [replica.Fault]. This test is stricter than
-// that of package replica, which tolerates twice as long a time without a message.
+// works reports whether the member is in contact with the leader and has no known [replica.Fault]. Package replica has a similar test,
+// which allows a member to be silent for twice as long.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
-// downFor returns the time that counts towards DeadAfter. For a voter, this includes the time with a fault. For a learner, only
-// silence counts: a running learner with a fault does no harm, and may be copying the data.
+// downFor returns for how long the member has been down; this time is compared with DeadAfter. A voter is down while it is silent or has
+// a fault. A learner is down only while it is silent, because a running learner with a fault does no harm, and may still be copying the
+// data.
 func (v *View) downFor(m *Member) time.Duration {
 	switch {
 	case m.ID == v.Self:
@@ -181,10 +183,11 @@ func (v *View) downFor(m *Member) time.Duration {
 	return max(m.SilentFor, m.FailedFor)
 }
 
-// isDead reports whether the member has been down for DeadAfter, and at least for twice the ContactTimeout.
+// isDead reports whether the member has been down for at least v.DeadAfter, and also for at least 2*v.ContactTimeout.
 func (v *View) isDead(m *Member) bool { return v.downFor(m) >= max(2*v.ContactTimeout, v.DeadAfter) }
 
-// mayVote is false if an operator has excluded the member from voting, by its settings or by a demotion.
+// mayVote reports whether the member may become a voter. It may not if it runs with the option NeverVote, or if an operator has demoted
+// it.
 func mayVote(m *Member) bool { return !m.NeverVote && !m.Demoted }
 
 func quorum(voters int) int { return voters/2 + 1 }
@@ -213,8 +216,8 @@ func (c *cluster) isRejoining(voter *Member) bool {
 // isCandidate reports whether the learner can become a voter when it has caught up.
 func (v *View) isCandidate(learner *Member) bool { return v.inContact(learner) && mayVote(learner) }
 
-// canStay reports whether the voter can remain as a learner. It cannot if it has never started, or if a learner
-// has its address.
+// canStay reports whether a voter that is being replaced can be demoted to a learner instead of being removed. It cannot if the feature
+// level does not allow demotions, if the voter has never started, or if a learner already has the voter's address.
 func (c *cluster) canStay(voter *Member) bool {
 	return c.CanDemote && voter.Name != "" && !slices.ContainsFunc(c.learners, func(m *Member) bool { return shareAddr(m, voter) })
 }
@@ -250,8 +253,8 @@ func (c *cluster) restoreVote(d *Decision) (action *Action) {
 	return action
 }
 
-// reduceVoters demotes one or two voters if there are more than TargetVoters. It demotes so few at a time because the
-// remaining voters are then usually also a majority of the previous voters.
+// reduceVoters demotes one or two voters if there are more than TargetVoters. It demotes at most two at a time, because the voters that
+// are not demoted are then usually a majority of the old configuration too.
 func (c *cluster) reduceVoters(d *Decision) *Action {
 	n := len(c.voters)
 	if n <= c.TargetVoters {
@@ -293,7 +296,8 @@ func (c *cluster) removeExtraVoters(d *Decision) *Action {
 	return &Action{Remove: ids(removed...), Reason: reason}
 }
 
-// replaceDeadVoter gives the vote of one dead voter to a learner. It leaves a voter that is rejoining to restoreVote.
+// replaceDeadVoter returns an action that replaces one dead voter by a learner. It skips a voter that has lost its data and is rejoining
+// the cluster, because the method restoreVote handles that case.
 func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	for _, m := range c.voters {
 		isDownButNotDead := c.downFor(m) >= 2*c.ContactTimeout && !c.isDead(m)
@@ -363,9 +367,9 @@ func (c *cluster) demotedAdvice() string {
 	return ""
 }
 
-// removeDeadLearner removes a learner that is dead and silent for RemoveAfter, or that a running member with its
-// name has replaced. A learner remains if an operator has added it and it was never started. It also remains if
-// an operator has demoted it: after a removal, it would join as a new member, which the autopilot could promote.
+// removeDeadLearner returns an action that removes a learner in one of two cases: it is dead and has been silent for RemoveAfter, or a
+// running member with the same name has replaced it. A learner is not removed if an operator has added it and it was never started. It
+// is also not removed if an operator has demoted it, because it would then join as a new member, which the autopilot could promote.
 func (c *cluster) removeDeadLearner(d *Decision) *Action {
 	var dead []*Member
 	for _, m := range c.learners {
@@ -391,9 +395,9 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 }
 
 // keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the action as before. It also accepts a
-// demotion that brings the number of voters closer to TargetVoters, if all remaining voters work. The joint configuration during the
-// change needs no separate check: it needs a majority of both the old and the new voters, so it tolerates as many failures as the
-// weaker of these two sets.
+// demotion that brings the number of voters closer to TargetVoters, if all voters of the new configuration are healthy. The joint
+// configuration during the change needs no separate check. It needs a majority of both the old and the new voters, so it tolerates as
+// many failures as the weaker of these two sets.
 func (c *cluster) keepsFaultTolerance(a *Action) bool {
 	// Count the voters, and the working voters, after the action.
 	voters := len(c.voters)
@@ -413,7 +417,7 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 			working += change
 		}
 	}
-	// The tolerance is the number of working voters that can fail before the majority is lost.
+	// The variable toleranceBefore is the number of healthy voters that can fail, before the action, without a loss of the majority.
 	toleranceBefore := c.workingVoters - quorum(len(c.voters))
 	toleranceAfter := working - quorum(voters)
 	if len(a.Remove) > 0 && toleranceBefore < 0 {

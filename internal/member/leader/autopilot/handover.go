@@ -29,12 +29,13 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// The departing voter m is needed while a suitable learner can replace it. If the cluster would otherwise lose its majority, a
-	// learner with a high round-trip time counts too, because the first measurements of that time can be too high.
+	// The voter m, which wants to stop or leave, must keep running while a suitable learner could still replace it. A learner with a
+	// high round-trip time is normally not suitable. It counts here if the cluster would otherwise lose its majority, because the first
+	// measurements of that time can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
-// heirs returns the learners that can take the vote of a departing voter when they have caught up.
+// heirs returns the learners that, once they have caught up, can replace the given voter, which wants to stop or leave.
 func (c *cluster) heirs(voter *Member) []*Member {
 	if !departs(voter) {
 		return nil
@@ -61,14 +62,15 @@ func (c *cluster) isHeir(learner, voter *Member) bool {
 	return !hasNameOfOtherVoter
 }
 
-// hasLastingFault reports whether the learner has a fault that is unlikely to end soon, such as a storage fault. A voter that
-// stops or leaves does not wait for such a learner. Other faults can end while the learner catches up.
+// hasLastingFault reports whether the learner has a fault that is unlikely to end soon, such as a storage fault. A voter that wants to
+// stop or leave does not wait to be replaced by such a learner. Other faults can end while the learner catches up.
 func hasLastingFault(learner *Member) bool {
 	hasStorageFault := learner.Fault != replica.NoFault && learner.Fault < replica.FaultApply // includes the quarantine
 	return hasStorageFault || learner.Fault == replica.FaultSilent || learner.Fault == replica.FaultMemory
 }
 
-// losesMajority reports whether the working voters are no majority after the announced departures.
+// losesMajority reports whether too few healthy voters for a majority would be left once the voters that have announced to stop or leave
+// are gone.
 func (c *cluster) losesMajority() bool {
 	staying := 0
 	for _, m := range c.voters {
@@ -94,8 +96,8 @@ func (c *cluster) suits(heir, voter *Member) bool {
 	return keepsSpread || c.losesMajority()
 }
 
-// handOver gives the vote of one departing voter to a learner. It handles the working voters first. Among them it handles the
-// leader last, so that the leadership moves only once.
+// handOver returns an action that replaces one voter that wants to stop or leave by a learner. It handles the healthy voters first.
+// Among them it handles the leader last, so that the leadership moves only once.
 func (c *cluster) handOver(*Decision) *Action {
 	heirOf := func(voter *Member) *Member {
 		ready := slices.DeleteFunc(c.heirs(voter), func(m *Member) bool { return !m.CaughtUp || !c.suits(m, voter) })

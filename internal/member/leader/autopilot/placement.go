@@ -45,7 +45,7 @@ func lowest(members []*Member, key func(*Member) []int) *Member {
 
 func (v *View) inLeaderZone(m *Member) bool { return v.LeaderZone != "" && m.Zone == v.LeaderZone }
 
-// mostUseful returns the learner that is the best addition to these voters, or nil.
+// mostUseful returns the learner that is the best one to promote, given the current voters. It returns nil if there is none.
 func (c *cluster) mostUseful(learners, voters []*Member) *Member {
 	return lowest(learners, func(m *Member) []int {
 		return []int{
@@ -56,8 +56,8 @@ func (c *cluster) mostUseful(learners, voters []*Member) *Member {
 	})
 }
 
-// leastUseful returns the voter that is the best one to demote, among those for which selected returns true. It returns nil if
-// there is none, and never returns the leader.
+// leastUseful returns the best voter to demote, or nil if there is none. It considers only the voters that the callback parameter
+// "selected" accepts, and never the leader.
 func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Member {
 	candidates := slices.DeleteFunc(slices.Clone(voters), func(m *Member) bool {
 		mayLoseVote := c.canStay(m) || c.isDead(m) // a voter that cannot stay as a learner would be removed
@@ -131,8 +131,8 @@ func (v *View) find(id kv.MemberID) *Member {
 	return nil
 }
 
-// Successors returns the voters that are in contact with the leader, and would be a better leader according to misplacement.
-// Usually there are none.
+// Successors returns the voters that are better placed to lead than the current leader; see [View.misplacement]. It omits voters that
+// are not in contact with the leader. The result is usually empty.
 func (v *View) Successors() (voters []*Member) {
 	self := v.find(v.Self)
 	if self == nil {
@@ -148,8 +148,8 @@ func (v *View) Successors() (voters []*Member) {
 	return voters
 }
 
-// moveLeader transfers the leadership to a voter that is better placed, steady, caught up and able to lead. Any voter can
-// still win an election, so the placement never leaves the cluster without a leader.
+// moveLeader transfers the leadership to a voter that is better placed, for example in the preferred zone. That voter must have been
+// healthy for some time, be caught up, and be able to lead. The placement is only a preference: any voter can still win an election.
 func (c *cluster) moveLeader(d *Decision) *Action {
 	self := c.find(c.Self)
 	if self == nil || c.misplacement(self) == 0 {

@@ -39,7 +39,8 @@ type View struct {
 	CanDemote bool
 	// LeaderZone is the zone in which the leader should be, or empty.
 	LeaderZone string
-	// LastPromoted is the newest voter, or 0. An operator may have just promoted it, so it is demoted last.
+	// LastPromoted is the ID of the most recently promoted voter, or 0. The autopilot prefers to demote other voters, because an
+	// operator may have just promoted this one.
 	LastPromoted kv.MemberID
 	// ChangePending means that an earlier membership change is still in progress.
 	ChangePending bool
@@ -67,13 +68,14 @@ type Member struct {
 	RoundTrip time.Duration
 	// Steady means that the member has worked without interruption for some time; see [Contacts].
 	Steady bool
-	// CannotLead means that the member has a problem, such as a slow disk.
+	// CannotLead means that the member should not become the leader, because it has a problem such as a slow disk.
 	CannotLead bool
 	// Unfit is the reason why a learner cannot become a voter even with the whole log, or "". CaughtUp is then false.
 	Unfit string
 }
 
-// NewView returns the view of a leader, without the round-trip times.
+// NewView returns the leader's [View] of the cluster, which is the input for the autopilot's decisions. It does not set the round-trip
+// times.
 func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Duration) View {
 	v := View{
 		Term: kv.Term(peers.Term), Self: kv.MemberID(peers.Self.ID), ContactTimeout: electionTimeout,
@@ -103,7 +105,8 @@ func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Dura
 	return v
 }
 
-// whyUnfit returns [Member.Unfit] for a learner. all contains the members of the Raft configuration.
+// whyUnfit returns why the learner cannot become a voter, for the field [Member.Unfit]. The map all contains the members of the Raft
+// configuration.
 func whyUnfit(learner *replica.Peer, all map[kv.MemberID]replica.Peer) string {
 	stays := func(id uint64) bool { return all[kv.MemberID(id)].Departure == replica.Staying }
 	switch {
@@ -117,7 +120,7 @@ func whyUnfit(learner *replica.Peer, all map[kv.MemberID]replica.Peer) string {
 	return ""
 }
 
-// ReadSettings sets the fields of v that the replicated state determines, except the members.
+// ReadSettings copies the autopilot's settings from the replicated state m to v. It does not set v.Members.
 func (v *View) ReadSettings(m *machine.Machine) {
 	s := m.Settings()
 	v.Enabled = s.Autopilot
@@ -131,7 +134,7 @@ func (v *View) ReadSettings(m *machine.Machine) {
 	}
 }
 
-// Changes returns the changes of the member table in m.
+// Changes converts the action to the membership changes that must be proposed to the state machine m.
 func (a *Action) Changes(m *machine.Machine) (changes []machine.MemberChange) {
 	for _, id := range a.Promote {
 		changes = append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: id}})

@@ -35,7 +35,8 @@ type Cluster interface {
 	LastApplied() kv.Index
 	// LastCommitted returns an index that includes all entries that were committed before the call. It asks a majority.
 	LastCommitted(context.Context) (kv.Index, error)
-	// Quarantine tells the member m that its state differs at an index. Unlike an alarm, this needs no commit.
+	// Quarantine tells the member m to stop serving clients, because its state differs from the majority's at the given log index.
+	// Unlike an alarm, this direct message needs no committed log entry.
 	Quarantine(ctx context.Context, m kv.Member, at kv.Index)
 	// Alarms returns the active alarms.
 	Alarms() []kv.Alarm
@@ -134,9 +135,9 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// follow is the periodic step of the Checker while this member is not the leader. It resets the state of the comparisons, but
-// retains disputedAt until an alarm records that the members differ. Otherwise this member could become the leader again
-// before another leader has found the difference, and could send possibly wrong data to another member.
+// follow runs periodically while this member is not the leader, and resets the state of the hash comparisons. It keeps c.disputedAt,
+// which records that no state hash had a majority, until an alarm records that the members differ. Otherwise this member could become
+// the leader again before another leader has found the difference, and could send possibly wrong data to another member.
 func (c *Checker) follow() {
 	c.indexes = nil
 	c.noMajority = 0
@@ -191,7 +192,8 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	if len(ahead) == 0 {
 		return
 	}
-	// A follower can apply faster than the leader, and this leader may have been replaced. Only a majority knows the commit index.
+	// Ask a majority for the commit index. The local state is not sufficient, because a follower can apply entries faster than the
+	// leader, and because this leader may have been replaced.
 	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
@@ -212,8 +214,8 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 }
 
-// trackAlarms sets clearFrom to the last applied index for each alarm that it sees for the first time. The index at which the
-// states diverged is unknown, because an alarm does not contain it and an earlier leader may have raised the alarm. The last
+// trackAlarms records, for each new alarm, the lowest log index at which matching state hashes may clear it (c.clearFrom). The index at
+// which the states diverged is unknown, because an alarm does not contain it and an earlier leader may have raised the alarm. The last
 // applied index is a safe substitute, because the states diverged before the log entry that raised the alarm.
 func (c *Checker) trackAlarms() {
 	alarms := c.cfg.Cluster.Alarms()
@@ -256,9 +258,9 @@ func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	}
 }
 
-// checkSlowMember checks a member that lags behind: its last applied index is below the parameter compared. checkSlowMember
-// compares the state hashes of all members at that member's last applied index. Each call checks only one such member, in
-// turn, so that the number of requests per call is fixed.
+// checkSlowMember checks the data of a member that lags behind. A member lags if its last applied index is below the index in the
+// parameter compared. checkSlowMember compares the state hashes of all members at the lagging member's last applied index. Each call
+// checks only one lagging member, in turn, so that the number of requests per call is fixed.
 func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, compared kv.Index) {
 	var slow []kv.MemberID
 	var responding []kv.Member
@@ -319,8 +321,8 @@ func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
 	c.cfg.Cluster.Quarantine(ctx, m, index)
 }
 
-// raiseAlarm raises the alarm a, which may already be raised. It also deletes the alarm from clearFrom, so that the next call
-// of trackAlarms sets a newer index.
+// raiseAlarm raises the alarm a, which may already be raised. It also deletes the alarm from the map c.clearFrom. The next call of
+// trackAlarms then sets a newer log index from which matching state hashes may clear the alarm.
 func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
 	delete(c.clearFrom, a)
 	c.setAlarm(ctx, a, true)
@@ -398,9 +400,9 @@ func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.I
 	return applied[max(0, len(applied)-majority)]
 }
 
-// indexesUpTo returns the log indexes at which to compare members that have applied the index last, in ascending order.
-// Members may soon discard the hash at last. Therefore the result also contains the previous multiple of HashInterval,
-// because members retain the hashes at these multiples longer.
+// indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. The parameter last is an index that the
+// members have applied. Members may soon discard the hash at that index. The result therefore also contains the previous multiple of
+// HashInterval, because members retain the hashes at such multiples longer.
 func indexesUpTo(last kv.Index) []kv.Index {
 	retained := last / HashInterval * HashInterval
 	switch {

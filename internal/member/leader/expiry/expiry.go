@@ -41,9 +41,9 @@ type Deadlines interface {
 	// command is valid only in the given term. It is nil if nothing has expired. The boolean result
 	// is true if further leases or keys may have expired.
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
-	// TimeCommand returns a command whose only effect is to record the cluster time in the log. The
-	// command is valid only in the given term. The result is nil if nothing can expire. It is also
-	// nil if the cluster time of the last applied entry is not before the parameter since.
+	// TimeCommand returns a command whose only effect is to record the cluster time in the log. The command is valid only in the given
+	// term. The result is nil if no command is needed. This is the case if nothing can expire, or if the last applied entry has a
+	// cluster time at or after the time in the parameter since.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -71,8 +71,8 @@ type Config struct {
 // MaxBatch is the maximum number of leases, and of keys, that one command expires.
 const MaxBatch = 1000
 
-// minPause is the minimum time between two commands that expire leases and keys. There is no pause
-// if the first command could not delete everything that has expired.
+// minPause is the minimum time between two commands that expire leases and keys. It does not apply after a command that has reached its
+// size limit, so that the rest of the expired leases and keys is deleted at once.
 const minPause = 5 * time.Millisecond
 
 // Scheduler proposes commands that expire leases and keys. Its methods must not be
@@ -158,8 +158,8 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits for the given time. If that time is longer than Config.Interval and a log entry is
-// applied in the meantime, sleep returns Config.Interval after that entry.
+// sleep waits for the duration in the parameter wait. A wait that is longer than Config.Interval is cut short if a log entry is applied:
+// sleep then returns one Config.Interval after that entry.
 func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-chan struct{}) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
