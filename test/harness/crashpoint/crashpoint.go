@@ -90,9 +90,12 @@ func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	each(t, minCalls, test, *all)
 }
 
+// attemptsPerCall limits the runs for one fault. A run is repeated only if it has passed without making the call of the fault.
+const attemptsPerCall = 3
+
 func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bool) {
 	t.Helper()
-	calls := run(t, test, "", call{}, 0).calls
+	calls := typicalCalls(t, test)
 	if len(calls) < minCalls {
 		t.Fatalf("the operation makes only %d calls, want at least %d", len(calls), minCalls)
 	}
@@ -106,8 +109,11 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 		}
 		for _, fault := range faults {
 			runs++
-			if run(t, test, fault, at, uint64(i)).Injected() != nil {
-				reached++
+			for range attemptsPerCall {
+				if run(t, test, fault, at, uint64(i)).Injected() != nil {
+					reached++
+					break
+				}
 			}
 		}
 	}
@@ -117,6 +123,18 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}
 	t.Logf("%d faults at %d calls; %d runs have not reached their call", reached, len(calls), runs-reached)
+}
+
+// typicalCalls returns the calls of the median of five runs without a fault. A single run can contain a periodic task of the
+// member by chance, whose calls most later runs would not make.
+func typicalCalls(t *testing.T, test func(*testing.T, *Disk)) []call {
+	t.Helper()
+	var recorded [][]call
+	for range 5 {
+		recorded = append(recorded, run(t, test, "", call{}, 0).calls)
+	}
+	slices.SortFunc(recorded, func(a, b []call) int { return len(a) - len(b) })
+	return recorded[len(recorded)/2]
 }
 
 func run(t *testing.T, test func(*testing.T, *Disk), fault Fault, at call, seed uint64) *Disk {
