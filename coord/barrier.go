@@ -2,6 +2,7 @@ package coord
 
 import (
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
@@ -16,7 +17,7 @@ type Barrier struct {
 }
 
 // NewBarrier returns the barrier with the given name.
-func NewBarrier(s kv.Store, name string) *Barrier { return &Barrier{s, name} }
+func NewBarrier(s kv.Store, name string) *Barrier { return &Barrier{store: s, key: name} }
 
 // Hold closes the barrier: it creates the key with the name of the barrier. The barrier remains
 // closed until [Barrier.Release], also if this process ends.
@@ -28,7 +29,9 @@ func (b *Barrier) Hold(ctx context.Context) error {
 // Release opens the barrier. All waiting processes continue.
 func (b *Barrier) Release(ctx context.Context) error {
 	key := []byte(b.key)
-	for { // only a deletion wakes the waiting processes
+	// The deletion has a condition, so that a late copy of the request cannot open the barrier after the next Hold. If a
+	// concurrent Hold makes the condition false, Release tries again, because only a deletion wakes the waiting processes.
+	for {
 		res, err := retry.DeleteCurrent(ctx, b.store, key, []kv.Op{{Kind: kv.OpDelete, Key: key}})
 		if err != nil || res.Succeeded {
 			return err
@@ -38,14 +41,19 @@ func (b *Barrier) Release(ctx context.Context) error {
 
 // Wait returns when the barrier is open, or has been open since Wait was called.
 func (b *Barrier) Wait(ctx context.Context) error {
-	var closed kv.Revision // when the barrier was closed; another value means that it was open in between
+	var closedAt kv.Revision // the create revision of the key at the first read
 	return retry.Do(ctx, backoff(), func() error {
 		for {
 			res, err := b.store.Range(ctx, kv.Range{Key: []byte(b.key), KeysOnly: true})
-			if err != nil || len(res.KVs) == 0 || closed != 0 && res.KVs[0].CreateRevision != closed {
+			if err != nil || len(res.KVs) == 0 {
 				return err
 			}
-			closed = res.KVs[0].CreateRevision
+			created := res.KVs[0].CreateRevision
+			wasOpenInBetween := closedAt != 0 && created != closedAt
+			if wasOpenInBetween {
+				return nil
+			}
+			closedAt = created
 			w := kv.WatchRequest{Key: []byte(b.key), Start: res.Revision + 1, NoPut: true, RequireLeader: true}
 			if err := waitEvent(ctx, b.store, w); err != nil {
 				return err
@@ -97,7 +105,8 @@ func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) 
 	if err != nil {
 		return nil, err
 	}
-	if b.group, err = b.enter(ctx, l); err != nil {
+	b.group, err = b.enter(ctx, l)
+	if err != nil {
 		_ = l.Release(ctx) // if this fails, the lease expires
 		return nil, err
 	}
@@ -121,7 +130,8 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 	err = l.retry(ctx, func() error {
 		for {
 			var at kv.Revision
-			if group, at, err = b.tryComplete(ctx, l); err != nil || group != "" {
+			group, at, err = b.tryComplete(ctx, l)
+			if err != nil || group != "" {
 				return err
 			}
 			w := kv.WatchRequest{Key: l.place.key, Start: at + 1, RequireLeader: true}
@@ -150,7 +160,9 @@ func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string,
 					return string(k.Value), res.Revision, nil
 				}
 			}
-			if len(k.Value) == 0 && len(t.Success) < b.size {
+			hasNoGroup := len(k.Value) == 0
+			if hasNoGroup && len(t.Success) < b.size {
+				// The comparison keeps two concurrent calls from assigning one participant to two groups.
 				t.Compare = append(t.Compare, kv.Compare{Key: k.Key, Target: kv.CompareMod, Number: int64(k.ModRevision)})
 				t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: k.Key, Lease: k.Lease})
 				group = strconv.FormatInt(int64(k.CreateRevision), 10)
@@ -194,11 +206,8 @@ func (b *DoubleBarrier) Leave(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			i := 0
-			for i < len(res.KVs) && string(res.KVs[i].Value) != b.group {
-				i++
-			}
-			if i == len(res.KVs) {
+			i := slices.IndexFunc(res.KVs, func(k kv.KeyValue) bool { return string(k.Value) == b.group })
+			if i < 0 { // all participants of the group have left
 				return nil
 			}
 			w := kv.WatchRequest{Key: res.KVs[i].Key, Start: res.Revision + 1, NoPut: true, RequireLeader: true}

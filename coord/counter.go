@@ -52,16 +52,18 @@ func (c *Counter) parse(k *kv.KeyValue) (int64, error) {
 func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for fresh := false; ; fresh = true {
+	for firstAttempt := true; ; firstAttempt = false {
 		n, err := c.parse(&c.last)
-		tooLarge := delta > 0 && n > math.MaxInt64-delta || delta < 0 && n < math.MinInt64-delta
+		outOfRange := sumOverflows(n, delta)
+		unusable := err != nil || outOfRange
 		switch {
-		case !fresh && (err != nil || tooLarge):
-			c.last = kv.KeyValue{} // it may be outdated, and the transaction reads it again
+		case unusable && firstAttempt:
+			// The cached value may be outdated, so it must not cause an error. The transaction reads the key again.
+			c.last = kv.KeyValue{}
 			continue
 		case err != nil:
 			return 0, err
-		case tooLarge:
+		case outOfRange:
 			return n, kv.Errorf(kv.OutOfRange, "counter %q: %d%+d is outside the range of a 64-bit number", c.key, n, delta)
 		}
 		value := strconv.AppendInt(nil, n+delta, 10)
@@ -82,4 +84,12 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			c.last = found[0]
 		}
 	}
+}
+
+// sumOverflows reports whether n+delta is outside the range of int64.
+func sumOverflows(n, delta int64) bool {
+	if delta > 0 {
+		return n > math.MaxInt64-delta
+	}
+	return n < math.MinInt64-delta
 }

@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -61,14 +60,17 @@ func Lead(ctx context.Context, s kv.Store, name string, work func(context.Contex
 	o := newOptions(opts)
 	for {
 		l, err := Acquire(ctx, s, name, opts...)
-		if err == nil {
-			err = l.run(ctx, work)
-		} else if !retry.TemporaryOrFull(err) && !errors.Is(err, ErrLost) && !errors.Is(err, ErrHeld) {
+		if err != nil && !mayAcquireLater(err) {
 			return err
 		}
-		if ended := context.Cause(ctx); err == nil || errors.Is(err, ended) {
+		if err == nil {
+			err = l.run(ctx, work)
+		}
+		ended := context.Cause(ctx)
+		if err == nil || errors.Is(err, ended) {
 			return err
-		} else if ended != nil {
+		}
+		if ended != nil {
 			return errors.Join(ended, err)
 		}
 		if o.lease != nil && o.lease.ctx.Err() != nil {
@@ -81,74 +83,7 @@ func Lead(ctx context.Context, s kv.Store, name string, work func(context.Contex
 	}
 }
 
-// Register creates a key and retains it until ctx ends. If the process crashes, the store
-// deletes the key after the TTL. If the lease is lost, for example because the connection was
-// interrupted for too long, or if a client deletes the key, Register creates the key again.
-//
-// Register returns nil when ctx has ended and the key is deleted. Call it in a goroutine of its
-// own. It returns an error if a retry cannot succeed. Only the options [TTL] and [Logger] have an effect.
-func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option) error {
-	o := newOptions(opts)
-	if err := o.check(key); err != nil {
-		return err
-	}
-	pause := retry.Backoff{First: retryPause}
-	for {
-		began := time.Now()
-		err := register(ctx, s, key, value, &o)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if !retry.TemporaryOrFull(err) && !errors.Is(err, ErrLost) {
-			return err
-		}
-		o.log.WarnContext(ctx, "failed to keep the key registered; registering it again", "key", key, "err", err)
-		if time.Since(began) > DefaultTTL {
-			pause.Reset()
-		}
-		if !pause.Wait(ctx) {
-			return nil
-		}
-	}
-}
-
-// register puts the key with a new lease, and puts it again whenever it is deleted, until ctx ends or the lease is lost.
-func register(ctx context.Context, s kv.Store, key, value string, o *options) error {
-	l, err := NewLease(ctx, s, o.ttl)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = l.Close(ctx) }() // if this fails, the lease expires
-	ctx, cancel := joined(ctx, l.ctx)
-	defer cancel()
-	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte(key), Value: []byte(value), Lease: l.id}}}
-	for {
-		if _, err := s.Txn(ctx, t); errors.Is(err, kv.ErrLeaseNotFound) {
-			return errRevoked
-		} else if err != nil {
-			return cmp.Or(context.Cause(ctx), err)
-		}
-		err := retry.Do(ctx, backoff(), func() error { return waitMissing(ctx, s, key) })
-		if errors.Is(err, kv.ErrPermissionDenied) { // a caller may have only the permission to write
-			<-ctx.Done()
-		}
-		if err != nil {
-			return cmp.Or(context.Cause(ctx), err)
-		}
-		o.log.WarnContext(ctx, "the registered key was deleted; creating it again", "key", key)
-		t.Compare = []kv.Compare{{Key: []byte(key), Target: kv.CompareCreate}} // another client can have written it since
-	}
-}
-
-// waitMissing waits until a key does not exist.
-func waitMissing(ctx context.Context, s kv.Store, key string) error {
-	for {
-		res, err := s.Range(ctx, kv.Range{Key: []byte(key), KeysOnly: true})
-		if err != nil || len(res.KVs) == 0 {
-			return err
-		}
-		if err := waitEvent(ctx, s, kv.WatchRequest{Key: []byte(key), Start: res.Revision + 1, NoPut: true}); err != nil {
-			return err
-		}
-	}
+// mayAcquireLater reports whether another call of [Acquire] can succeed after err.
+func mayAcquireLater(err error) bool {
+	return retry.TemporaryOrFull(err) || errors.Is(err, ErrLost) || errors.Is(err, ErrHeld)
 }

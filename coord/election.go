@@ -59,8 +59,8 @@ func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
 	return l, nil
 }
 
-// checkElectionValue rejects a value that would make the leader's key look like the key of a shared lock or of a lock with slots.
-// Other candidates could otherwise become leaders at the same time.
+// checkElectionValue rejects a value that looks like the record of a lock with several holders. Other clients read the
+// mode of a lock from the value of its key, so they could then acquire the lock while the leader holds it.
 func checkElectionValue(value string) error {
 	if limit([]byte(value)) == 1 {
 		return nil
@@ -132,26 +132,31 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		var last Leader
-		first := true
+		upToDate := false // the caller has received last, and no error after it
 		for ctx.Err() == nil {
 			leader, at, err := e.oldest(ctx)
-			if err == nil && (first || leader != last) {
-				last, first = leader, false
-				if !yield(leader, nil) {
-					return
-				}
-			}
 			if err == nil {
+				if !upToDate || leader != last {
+					last = leader
+					upToDate = true
+					if !yield(leader, nil) {
+						return
+					}
+				}
 				err = e.waitChange(ctx, leader, at)
 			}
-			switch {
-			case err == nil:
-			case ctx.Err() != nil || !yield(Leader{}, err) || !retry.Temporary(err):
-				return
-			default:
-				first = true
-				retry.Sleep(ctx, retryPause)
+			if err == nil {
+				continue
 			}
+			if ctx.Err() != nil {
+				return
+			}
+			wantsMore := yield(Leader{}, err)
+			if !wantsMore || !retry.Temporary(err) {
+				return
+			}
+			upToDate = false
+			retry.Sleep(ctx, retryPause)
 		}
 	}
 }
@@ -183,7 +188,8 @@ func (e *Election) waitChange(ctx context.Context, leader Leader, at kv.Revision
 	w := kv.WatchRequest{Key: []byte(leader.Key), Start: at + 1, RequireLeader: true}
 	if leader.Key == "" {
 		w.Key = []byte(e.name + "/")
-		w.End, w.NoDelete = kv.Prefix(w.Key), true
+		w.End = kv.Prefix(w.Key)
+		w.NoDelete = true
 	}
 	return waitEvent(ctx, e.store, w)
 }

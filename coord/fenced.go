@@ -11,20 +11,22 @@ import (
 // lost the lock in the meantime, cannot write. Such a transaction returns [ErrLost].
 //
 // Transactions that only read, watches and leases do not depend on the lock.
-func Fenced(s kv.Store, l *Lock) kv.Store { return fenced{s, l.Held()} }
+func Fenced(s kv.Store, l *Lock) kv.Store { return fenced{Store: s, held: l.Held()} }
 
 // FencedBy is like [Fenced] for a lock that another process holds. key and token are its [Lock.Key] and [Lock.Token].
 func FencedBy(s kv.Store, key string, token kv.Revision) kv.Store {
 	if token == 0 {
 		token = -1 // 0 would match a missing key
 	}
-	return fenced{s, createdAt([]byte(key), token)}
+	return fenced{Store: s, held: createdAt([]byte(key), token)}
 }
 
+// createdAt returns the condition that key has the create revision rev.
 func createdAt(key []byte, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareCreate, Number: int64(rev)}
 }
 
+// fenced is a store that adds the condition held to each transaction that writes.
 type fenced struct {
 	kv.Store
 	held kv.Compare
@@ -35,9 +37,12 @@ func (f fenced) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return f.Store.Txn(ctx, t)
 	}
 	outer := kv.Txn{Compare: []kv.Compare{f.held}, Success: t.Success, ID: t.ID, Reserve: t.Reserve}
+	// A transaction with its own conditions is nested, so that its Failure branch also runs only while the lock is held.
 	nested := len(t.Compare) > 0
 	if nested {
-		t.ID, t.Reserve = kv.RequestID{}, nil
+		// The outer transaction has taken over these two fields.
+		t.ID = kv.RequestID{}
+		t.Reserve = nil
 		outer.Success = []kv.Op{{Kind: kv.OpTxn, Txn: &t}}
 	}
 	res, err := f.Store.Txn(ctx, outer)

@@ -14,10 +14,15 @@ import (
 const MaxJobID = 200
 
 func checkJobID(id string) error {
-	if id == "" || len(id) > MaxJobID || !utf8.ValidString(id) || strings.ContainsFunc(id, unicode.IsControl) {
+	validLength := id != "" && len(id) <= MaxJobID
+	if !validLength || !isOneLineOfText(id) {
 		return kv.Errorf(kv.InvalidArgument, "invalid job ID: must be one line of text with 1 to %d bytes; nothing was added", MaxJobID)
 	}
 	return nil
+}
+
+func isOneLineOfText(s string) bool {
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
 // OnlyAddedJobs makes a [Queue] ignore, with a warning, the keys that do not have the form that [Queue.Add] writes. Without

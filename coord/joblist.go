@@ -77,7 +77,7 @@ type jobLister struct {
 	queue    *Queue
 	onlyDead bool
 	after    string    // the entry after which the list starts
-	at       kv.Header // of the first read
+	at       kv.Header // the header of the first read; all later reads use its revision
 	stopped  bool      // the caller wants no further jobs
 }
 
@@ -89,7 +89,10 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 		return l.listDead(ctx, yield)
 	}
 	claims := map[string]kv.KeyValue{}
-	err := l.each(ctx, queuekey.Claims, func(entry string, k kv.KeyValue) bool { claims[entry] = k; return true })
+	err := l.each(ctx, queuekey.Claims, func(entry string, k kv.KeyValue) bool {
+		claims[entry] = k
+		return true
+	})
 	if err != nil {
 		return err
 	}
@@ -126,22 +129,27 @@ func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue,
 	return nil
 }
 
-// describe builds the JobInfo for the job key k. claims contains the claim keys of the queue by entry; they show whether a job is
-// running or delayed.
+// describe derives the state of a job from its key k and its claim.
 func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
 	j := newJobInfo(entry, k, JobWaiting)
-	withoutResult := k.Version - 1 // each delivery increments the version, and each result replaces the key
-	switch claim, claimed := claims[entry]; {
+	// Each delivery increments the version of the key, and each result replaces the key. The version therefore counts
+	// the deliveries without a result.
+	withoutResult := k.Version - 1
+	claim, claimed := claims[entry]
+	switch {
 	case !claimed:
 		j.Since = queuekey.TimeOf(entry)
-	case claim.Lease == 0:
-		j.State, j.Reason, j.Delay = JobDelayed, string(claim.Value), timeLeft(&claim, l.at)
+	case claim.Lease == 0: // the claim of a delay has a TTL instead of a lease
+		j.State = JobDelayed
+		j.Reason = string(claim.Value)
+		j.Delay = timeLeft(&claim, l.at)
 		return j
 	default:
-		withoutResult--
+		withoutResult-- // the current delivery is still running
 		var r claimRecord
 		_ = json.Unmarshal(claim.Value, &r) // the claim can be empty
-		j.State, j.Since = JobRunning, r.Started
+		j.State = JobRunning
+		j.Since = r.Started
 		if r.PID != 0 {
 			j.Worker = fmt.Sprintf("%s (%d)", r.Host, r.PID)
 		}
@@ -152,14 +160,15 @@ func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.K
 	return j
 }
 
-// addFailures reads the stored reason and time of the last failure of each job. It leaves a job unchanged if describe has already set
-// the reason of a more recent failure.
+// addFailures sets Reason and Failed of each job from its stored last failure. A job that already has another reason
+// keeps it, because that failure is later.
 func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 	var keys [][]byte
 	var failed []*JobInfo
 	for i := range jobs {
 		if key := l.queue.failureKey(jobs[i].entry); key != nil {
-			keys, failed = append(keys, key), append(failed, &jobs[i])
+			keys = append(keys, key)
+			failed = append(failed, &jobs[i])
 		}
 	}
 	if len(keys) == 0 {
@@ -170,16 +179,24 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 		return err
 	}
 	for i, k := range res.KVs {
-		j := failed[i]
-		if k != nil && (j.Reason == "" || j.Reason == string(k.Value)) {
-			j.Reason, j.Failed = string(k.Value), time.Now().Add(timeLeft(k, l.at)-failureTTL).UTC().Truncate(time.Millisecond)
+		if k == nil {
+			continue
 		}
+		j := failed[i]
+		hasLaterFailure := j.Reason != "" && j.Reason != string(k.Value)
+		if hasLaterFailure {
+			continue
+		}
+		age := failureTTL - timeLeft(k, l.at)
+		j.Reason = string(k.Value)
+		j.Failed = time.Now().Add(-age).UTC().Truncate(time.Millisecond)
 	}
 	return nil
 }
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
-	var dead JobInfo // its reason is in the next key
+	// The reason of a dead letter is in the key after it, so each letter is yielded only when the next letter is found.
+	var dead JobInfo
 	err := l.each(ctx, queuekey.Dead, func(entry string, k kv.KeyValue) bool {
 		if !queuekey.IsEntry(entry) {
 			if entry == dead.entry+queuekey.Reason {
@@ -252,7 +269,8 @@ func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 	if err != nil {
 		return JobInfo{}, err
 	}
-	switch dead, job, claim := res.KVs[0], res.KVs[1], res.KVs[2]; {
+	dead, job, claim := res.KVs[0], res.KVs[1], res.KVs[2]
+	switch {
 	case dead != nil:
 		return newJobInfo(entry, *dead, JobDead), nil
 	case job != nil && claim != nil && claim.Lease == 0:
@@ -265,8 +283,10 @@ func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 // j must come from [Queue.Jobs] or [Queue.FailedJob]. For a job in another state, Retry returns [ErrNotFailed].
 func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	var t kv.Txn
-	switch claim := []byte(q.name + queuekey.Claims + j.entry); j.State {
+	switch j.State {
 	case JobDelayed:
+		// The claim must exist and have no lease. If the delay has already ended, the key can be the claim of a worker.
+		claim := []byte(q.name + queuekey.Claims + j.entry)
 		t.Compare = []kv.Compare{{Key: claim, Target: kv.CompareCreate, Relation: kv.NotEqual}, {Key: claim, Target: kv.CompareLease}}
 		t.Success = []kv.Op{{Kind: kv.OpDelete, Key: claim}}
 	case JobDead:
@@ -288,6 +308,7 @@ func (q *Queue) Discard(ctx context.Context, j JobInfo) error {
 	return q.changeFailed(ctx, q.deleteDead(j.entry))
 }
 
+// deleteDead returns the transaction that deletes a dead letter and its reason, if the letter exists.
 func (q *Queue) deleteDead(entry string) kv.Txn {
 	key := q.name + queuekey.Dead + entry
 	return kv.Txn{
@@ -296,6 +317,7 @@ func (q *Queue) deleteDead(entry string) kv.Txn {
 	}
 }
 
+// changeFailed executes t on a delayed job or a dead letter. It returns [ErrNotFailed] if the condition of t is false.
 func (q *Queue) changeFailed(ctx context.Context, t kv.Txn) error {
 	res, err := q.store.Txn(ctx, t)
 	if err == nil && !res.Succeeded {

@@ -64,7 +64,8 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 	k.wakeAt(l.nextRenewal)
 }
 
-// maxTried is the maximum number of existing leases that a new lock tries to share.
+// maxTried is the maximum number of existing leases that a new lock tries to share. It also limits how often [Acquire]
+// starts again because its shared lease was already revoked.
 const maxTried = 16
 
 // borrow finds an existing lease with this TTL that several locks can share. It reserves the lock
@@ -81,8 +82,11 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 	defer k.mu.Unlock()
 	tried := 0
 	for l := range k.leases { // any lease is suitable
-		if l.shared && !l.retired && l.requested == ttl && l.ctx.Err() == nil && leaseNow().Before(l.deadline) && l.reserve(keyOf(l.id)) {
-			return l
+		if l.acceptsLock(ttl) {
+			reserved := l.reserve(keyOf(l.id))
+			if reserved {
+				return l
+			}
 		}
 		tried++
 		if tried == maxTried {
@@ -90,6 +94,15 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 		}
 	}
 	return nil
+}
+
+// acceptsLock reports whether a new lock with this TTL may share l. The caller holds l.keeper.mu.
+func (l *Lease) acceptsLock(ttl time.Duration) bool {
+	if !l.shared || l.retired || l.requested != ttl {
+		return false
+	}
+	// After a suspension of the machine, the deadline can have passed before the keeper has ended the context.
+	return l.ctx.Err() == nil && leaseNow().Before(l.deadline)
 }
 
 // CloseIdleLeases revokes the unused leases that this process keeps in s in order to reuse them for later locks and jobs. Call it
@@ -191,7 +204,7 @@ func (k *keeper) renewDue() bool {
 	defer k.mu.Unlock()
 	k.timer = nil
 	now := leaseNow()
-	if len(k.leases) > 0 && now.Before(k.next) {
+	if len(k.leases) > 0 && now.Before(k.next) { // the timer has fired early; see resumeCheck
 		k.wakeAt(k.next)
 		return true
 	}
@@ -202,7 +215,8 @@ func (k *keeper) renewDue() bool {
 			delete(k.leases, l)
 			continue
 		}
-		due := !now.Before(l.nextRenewal.Add(-l.ttl / 6))
+		earliestRenewal := l.nextRenewal.Add(-l.ttl / 6)
+		due := !now.Before(earliestRenewal)
 		if due && k.dropIfIdle(l) {
 			l.renewals.Go(func() { revokeIdle(l.ctx, l) })
 			continue

@@ -33,17 +33,18 @@ func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	switch {
 	case put.Key == nil:
 		return nil
-	case reason != "":
+	case reason != "": // put already contains the new reason
 	case j.abandoned:
 		put.Value = []byte(crashReason)
 	case earlier == nil:
 		return nil
 	default:
 		res, err := j.queue.store.Range(ctx, kv.Range{Key: earlier})
-		if err != nil || len(res.KVs) == 0 { // the job must move all the same
+		if err != nil || len(res.KVs) == 0 { // the job must move even without its earlier failure
 			return nil
 		}
-		put.Value, put.TTL = res.KVs[0].Value, max(timeLeft(&res.KVs[0], res.Header), time.Millisecond)
+		put.Value = res.KVs[0].Value
+		put.TTL = max(timeLeft(&res.KVs[0], res.Header), time.Millisecond) // the remaining TTL encodes the time of the failure
 	}
 	return []kv.Op{put}
 }

@@ -39,11 +39,11 @@ type Lease struct {
 	shared    bool          // several locks can use the lease
 	requested time.Duration // the TTL that the caller has asked for
 
-	renewals sync.WaitGroup
-	close    sync.Once
-	closed   error // the result of Close
+	renewals  sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error // the result of Close
 
-	// The mutex of the keeper guards the following fields. The times in these fields come from leaseNow, not from time.Now.
+	// The mutex of the keeper guards the following fields. Their times are those of leaseNow.
 
 	ttl time.Duration
 	// expires is the earliest time at which the store can delete the lease. It is the time at which
@@ -116,8 +116,8 @@ func (l *Lease) reserve(key string) bool {
 	return true
 }
 
-// use calls reserve with the keeper's mutex held.
-func (l *Lease) use(key string) bool {
+// lockAndReserve calls reserve with the keeper's mutex held.
+func (l *Lease) lockAndReserve(key string) bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
 	return l.reserve(key)
@@ -149,9 +149,11 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 func (l *Lease) retireIfUsedOnce() bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
-	once := l.shared && len(l.keys) == 1
-	l.retired = l.retired || once
-	return once
+	if !l.shared || len(l.keys) != 1 {
+		return false
+	}
+	l.retired = true
+	return true
 }
 
 // isUsed reports whether a lock that was not released uses the lease. The caller holds the mutex of the
@@ -168,21 +170,29 @@ func (l *Lease) isUsed() bool {
 // grant creates a lease. It chooses the lease ID itself, so that a retry can find the lease after a lost response. The first return
 // value is the time at which the successful request was sent. The TTL in the store starts after this time.
 func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time, res kv.LeaseResult, err error) {
-	started, id, mine := time.Now(), randomLeaseID(), false
+	started := time.Now()
+	id := randomLeaseID()
+	mayBeGranted := false // an earlier attempt has failed, but may have created the lease
 	for {
 		sent = leaseNow()
 		res, err = s.Grant(ctx, kv.Grant{ID: id, TTL: ttl})
 		if errors.Is(err, kv.ErrLeaseExists) {
-			if !mine {
+			if !mayBeGranted { // the ID belongs to another client
 				id = randomLeaseID()
 				continue
 			}
 			sent = leaseNow()
 			res, err = s.KeepAlive(ctx, id)
 		}
-		mine = mine || err != nil
-		if err == nil || !retry.Temporary(err) || time.Since(started) >= ttl || !retry.Sleep(ctx, retryPause) {
-			res.ID = id
+		res.ID = id
+		if err == nil {
+			return sent, res, nil
+		}
+		mayBeGranted = true
+		if !retry.Temporary(err) || time.Since(started) >= ttl {
+			return sent, res, err
+		}
+		if !retry.Sleep(ctx, retryPause) {
 			return sent, res, err
 		}
 	}
@@ -221,11 +231,16 @@ func (l *Lease) Expires() time.Time {
 // extend updates the expiry time after a renewal. The caller holds l.keeper.mu, unless no other
 // goroutine can access the lease yet.
 func (l *Lease) extend(sent time.Time, ttl time.Duration) {
-	if expires := sent.Add(ttl); expires.After(l.expires) {
-		l.ttl, l.expires = ttl, expires
-		l.deadline = expires.Add(-ttl / 5)
-		l.nextRenewal = sent.Add(ttl / 3)
+	// The TTL counts from the request, not from the response. Otherwise a slow response would let the holder continue
+	// after the store has deleted the lease.
+	expires := sent.Add(ttl)
+	if !expires.After(l.expires) { // the response to a later renewal has arrived first
+		return
 	}
+	l.ttl = ttl
+	l.expires = expires
+	l.deadline = expires.Add(-ttl / 5)
+	l.nextRenewal = sent.Add(ttl / 3)
 }
 
 // renew sends one keep-alive request. The next renewal starts on time, even if this request is
@@ -243,7 +258,11 @@ func (l *Lease) renew(sent time.Time) {
 	if err == nil {
 		l.extend(sent, res.TTL)
 		l.deleteAbandoned()
-	} else if soon := leaseNow().Add(min(retryPause, l.ttl/20)); l.ctx.Err() == nil && soon.Before(l.nextRenewal) {
+		return
+	}
+	// The renewal has failed, so the next one starts early.
+	soon := leaseNow().Add(min(retryPause, l.ttl/20))
+	if l.ctx.Err() == nil && soon.Before(l.nextRenewal) {
 		l.nextRenewal = soon
 		l.keeper.wakeAt(soon)
 	}
@@ -269,13 +288,13 @@ func (l *Lease) deleteAbandoned() {
 // already ended, Close has its own time limit of five seconds. If Close returns an error, the
 // lease expires at the time that [Lease.Expires] returns.
 func (l *Lease) Close(ctx context.Context) error {
-	l.close.Do(func() {
+	l.closeOnce.Do(func() {
 		l.cancel(ErrReleased)
 		keepers.remove(l)
 		l.renewals.Wait()
-		l.closed = l.revoke(ctx)
+		l.closeErr = l.revoke(ctx)
 	})
-	return l.closed
+	return l.closeErr
 }
 
 // revoke revokes the lease. It retries until the lease has expired.
@@ -287,7 +306,10 @@ func (l *Lease) revoke(ctx context.Context) error {
 		if err == nil || errors.Is(err, kv.ErrLeaseNotFound) {
 			return nil
 		}
-		if !retry.Temporary(err) || time.Now().After(l.Expires()) || !retry.Sleep(ctx, retryPause) {
+		if !retry.Temporary(err) || time.Now().After(l.Expires()) {
+			return err
+		}
+		if !retry.Sleep(ctx, retryPause) {
 			return err
 		}
 	}

@@ -86,14 +86,24 @@ func listKeys(ctx context.Context, s kv.KV, keyPrefix, prefix string) ([]LockInf
 func describe(name string, queue []kv.KeyValue) []LockInfo {
 	slices.SortFunc(queue, func(a, b kv.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	all := make([]LockInfo, len(queue))
-	lowest := limit(queue[0].Value)
+	lowest := limit(queue[0].Value) // the lowest limit of the keys so far; see place for the rule
 	for i, k := range queue {
 		lowest = min(lowest, limit(k.Value))
 		r, ok := parseRecord(k.Value)
 		all[i] = LockInfo{
-			Name: name, Held: i < lowest, Mode: cmp.Or(r.Lock, "exclusive"), Slots: r.Slots,
-			Key: string(k.Key), Token: k.CreateRevision, Lease: k.Lease,
-			Started: r.Started, Host: r.Host, Address: r.Address, Process: r.Process, PID: r.PID, Info: r.Info,
+			Name:    name,
+			Held:    i < lowest,
+			Mode:    cmp.Or(r.Lock, "exclusive"),
+			Slots:   r.Slots,
+			Key:     string(k.Key),
+			Token:   k.CreateRevision,
+			Lease:   k.Lease,
+			Started: r.Started,
+			Host:    r.Host,
+			Address: r.Address,
+			Process: r.Process,
+			PID:     r.PID,
+			Info:    r.Info,
 		}
 		if !ok {
 			all[i].Value = string(k.Value)

@@ -18,22 +18,22 @@ type Lock struct {
 	// Set by Acquire, then read only.
 	place place
 	lease *Lease
-	// owned is true if the lease belongs only to this lock. Release then revokes the lease.
-	owned  bool
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	forget func() bool // ends the connection of ctx with the context of the lease
+	// ownsLease is true if the lease belongs only to this lock. Release then revokes the lease.
+	ownsLease bool
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	detach    func() bool // after this call, the end of the lease's context no longer cancels ctx
 
 	// guardTimer starts [Lock.guard] after guardDelay. It is nil until the lock is acquired.
 	guardTimer *time.Timer
 	guards     sync.WaitGroup
-	// unknown is true if any request to create the lock's key had an unknown outcome. The store may
+	// createUnknown is true if any request to create the lock's key had an unknown outcome. The store may
 	// still execute that request later.
-	unknown bool
+	createUnknown bool
 	// deleted is true if the lock's key is already deleted, so that Release need not delete it.
-	deleted  bool
-	release  sync.Once
-	released error // the result of Release
+	deleted     bool
+	releaseOnce sync.Once
+	releaseErr  error // the result of Release
 }
 
 // guardDelay is the time after which a lock holder starts to watch its key for deletion. Locks that
@@ -69,7 +69,8 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 		if err != nil {
 			return nil, err
 		}
-		l.place.name, l.place.limit = name, o.slots
+		l.place.name = name
+		l.place.limit = o.slots
 		if o.slots == shared {
 			l.place.limit = math.MaxInt
 		}
@@ -78,10 +79,13 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 			return l, nil
 		}
 		_ = l.Release(ctx) // if this fails, the lease expires
-		if o.lease != nil || l.place.created != 0 || !errors.Is(err, errRevoked) || tries == maxTried {
+		// A shared lease can have been revoked without the knowledge of this process. Another lease then helps, unless the
+		// caller has chosen the lease.
+		revokedBeforeEntry := l.place.created == 0 && errors.Is(err, errRevoked)
+		mayChangeLease := o.lease == nil && tries < maxTried
+		if !revokedBeforeEntry || !mayChangeLease {
 			return nil, err
 		}
-		// The shared lease had been revoked before the lock's key was created. Retry with another lease.
 	}
 }
 
@@ -91,14 +95,15 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 	l = &Lock{lease: o.lease}
 	switch {
 	case l.lease != nil:
-		if !l.lease.use(keyOf(l.lease.id)) {
+		reserved := l.lease.lockAndReserve(keyOf(l.lease.id))
+		if !reserved {
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
 	case kv.CallerOf(ctx) != nil || !reflect.ValueOf(s).Comparable():
 		// Create a lease only for this lock, instead of sharing one with other locks. Sharing is not possible if ctx names a caller,
 		// because callers can have different permissions. It is also not possible if the store s cannot be a map key, because shared
 		// leases are looked up by their store.
-		l.owned = true
+		l.ownsLease = true
 		l.lease, err = NewLease(ctx, s, o.ttl)
 	default:
 		l.lease, err = leaseFor(ctx, s, o.ttl, keyOf)
@@ -108,7 +113,7 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 	}
 	l.place = place{store: s, key: []byte(keyOf(l.lease.id))}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	l.forget = context.AfterFunc(l.lease.ctx, func() { l.cancel(context.Cause(l.lease.ctx)) })
+	l.detach = context.AfterFunc(l.lease.ctx, func() { l.cancel(context.Cause(l.lease.ctx)) })
 	return l, nil
 }
 
@@ -117,7 +122,12 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 func (l *Lock) create(ctx context.Context, put func() error) error {
 	return l.retry(ctx, func() error {
 		err := put()
-		l.unknown = l.unknown || err != nil && (retry.Temporary(err) || ctx.Err() != nil)
+		if err == nil {
+			return nil
+		}
+		if retry.Temporary(err) || ctx.Err() != nil {
+			l.createUnknown = true
+		}
 		if errors.Is(err, kv.ErrLeaseNotFound) {
 			l.lease.setRevoked() // so that no other lock uses it
 		}
@@ -149,10 +159,13 @@ func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 				return err
 			}
 			keys, revision, err := l.place.read(ctx)
-			if err == nil { // after an error, the next attempt must watch the same keys again
-				blocking, at = keys, revision
+			if err != nil {
+				// blocking must stay unchanged. The empty result of a failed read would mean that this client holds the lock.
+				return err
 			}
-			return err
+			blocking = keys
+			at = revision
+			return nil
 		})
 	}
 	if err == nil {
@@ -173,12 +186,14 @@ func (l *Lock) retry(ctx context.Context, f func() error) error {
 // guard watches the lock's key, and cancels the lock's context if the key is deleted.
 func (l *Lock) guard() {
 	defer l.guards.Done()
-	at, err := l.place.created, error(nil)
+	at := l.place.created
+	var err error
 	for err == nil {
 		err = l.retry(l.ctx, func() (err error) {
-			if err = l.place.waitLoss(l.ctx, at); err == nil {
-				at, err = l.place.check(l.ctx)
+			if err := l.place.waitLoss(l.ctx, at); err != nil {
+				return err
 			}
+			at, err = l.place.check(l.ctx)
 			return err
 		})
 	}
@@ -213,29 +228,42 @@ func (l *Lock) Held() kv.Compare {
 // Release has its own time limit of five seconds. If Release returns an error, the lock is
 // released when its lease expires.
 func (l *Lock) Release(ctx context.Context) error {
-	l.release.Do(func() {
+	l.releaseOnce.Do(func() {
+		// The context ends before the key is deleted, because the next client can acquire the lock immediately afterwards.
 		l.cancel(ErrReleased)
-		l.forget()
+		l.detach()
 		if l.guardTimer != nil && l.guardTimer.Stop() {
 			l.guards.Done() // guard was not started
 		}
-		switch {
-		case l.owned:
-			l.released = l.lease.Close(ctx)
-		case l.lease.ctx.Err() != nil: // the store deletes the key with the lease
-		case l.deleted, l.place.created == 0 && !l.unknown: // there is no key
-			l.lease.free(ctx, l.place.key, nil)
-		default:
-			var pending kv.KV
-			l.released = l.deleteKey(ctx)
-			if l.released != nil || l.unknown {
-				pending = l.place.store
-			}
-			l.lease.free(ctx, l.place.key, pending)
-		}
+		l.releaseErr = l.releaseInStore(ctx)
 		l.guards.Wait()
 	})
-	return l.released
+	return l.releaseErr
+}
+
+// releaseInStore removes the lock's key from the store, and ends the lock's use of its lease.
+func (l *Lock) releaseInStore(ctx context.Context) error {
+	if l.ownsLease {
+		return l.lease.Close(ctx)
+	}
+	if l.lease.ctx.Err() != nil {
+		return nil // the store deletes the key with the lease
+	}
+	neverCreated := l.place.created == 0 && !l.createUnknown
+	if l.deleted || neverCreated {
+		l.lease.free(ctx, l.place.key, nil)
+		return nil
+	}
+	err := l.deleteKey(ctx)
+	// The store can execute a put with an unknown outcome after this deletion. The key would then block the lock for as
+	// long as other locks keep the lease alive, so the lease takes over the deletion.
+	keyMayRemain := err != nil || l.createUnknown
+	if keyMayRemain {
+		l.lease.free(ctx, l.place.key, l.place.store)
+	} else {
+		l.lease.free(ctx, l.place.key, nil)
+	}
+	return err
 }
 
 // deleteKey deletes the key of the lock, unless the key was meanwhile deleted and created again for another Lock. It retries until the

@@ -13,7 +13,12 @@ import (
 // Once it has begun to retry, it also retries after this error.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
-	if !o.keepWaiting || o.try || o.lease != nil || !errors.Is(err, ErrLost) && !retry.Temporary(err) || ctx.Err() != nil {
+	keepsWaiting := o.keepWaiting && !o.try && o.lease == nil
+	if !keepsWaiting {
+		return result, err
+	}
+	isOutage := errors.Is(err, ErrLost) || retry.Temporary(err)
+	if !isOutage || ctx.Err() != nil {
 		return result, err
 	}
 	if kv.CodeOf(err) == kv.ResourceExhausted || errors.Is(err, kv.ErrTokenSuspended) {
@@ -21,13 +26,15 @@ func throughOutages[T any](ctx context.Context, o *options, name string, wait fu
 	} else if !errors.Is(err, ErrLost) {
 		o.log.WarnContext(ctx, "the cluster is unavailable; this client keeps waiting", "name", name, "err", err)
 	}
-	for pause := backoff(); errors.Is(err, ErrLost) || retry.TemporaryOrFull(err); result, err = wait() {
+	pause := backoff()
+	for errors.Is(err, ErrLost) || retry.TemporaryOrFull(err) {
 		if errors.Is(err, ErrLost) {
 			o.log.WarnContext(ctx, "this client has lost its place in the queue; waiting again", "name", name)
 		}
 		if !pause.Wait(ctx) {
 			return result, context.Cause(ctx)
 		}
+		result, err = wait()
 	}
 	return result, err
 }

@@ -3,11 +3,9 @@ package coord
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
@@ -65,8 +63,12 @@ func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try b
 		p.created = res.Revision
 		return nil, res.Revision, nil
 	case try && len(res.Ops[0].Range.KVs) == 0:
-		if blocking, _, err := p.list(ctx, p.before(0, 0)); err != nil || len(blocking) > 0 {
-			return nil, 0, cmp.Or(err, error(ErrHeld))
+		blocking, _, err := p.list(ctx, p.before(0, 0))
+		if err != nil {
+			return nil, 0, err
+		}
+		if len(blocking) > 0 {
+			return nil, 0, ErrHeld
 		}
 	}
 	if err := p.put(ctx, lease, value); err != nil {
@@ -98,7 +100,7 @@ func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, 
 		if keys, complete := p.ofLock(&res); complete || len(keys) >= p.limit {
 			return p.blocking(keys), res.Revision, nil
 		}
-		r.Limit = 0
+		r.Limit = 0 // keys of other locks have filled the result, so the next request reads all keys
 	}
 }
 
@@ -122,10 +124,13 @@ func (p *place) put(ctx context.Context, lease kv.LeaseID, value []byte) error {
 // check returns the current revision, or [ErrLost] if this client's lock key was deleted.
 func (p *place) check(ctx context.Context) (at kv.Revision, err error) {
 	res, err := p.store.Range(ctx, kv.Range{Key: p.key, KeysOnly: true})
-	if err == nil && (len(res.KVs) == 0 || res.KVs[0].CreateRevision != p.created) {
-		err = errDeleted
+	if err != nil {
+		return res.Revision, err
 	}
-	return res.Revision, err
+	if len(res.KVs) == 0 || res.KVs[0].CreateRevision != p.created {
+		return res.Revision, errDeleted
+	}
+	return res.Revision, nil
 }
 
 // ofLock returns the keys in res that belong to this lock. res can also contain keys of other locks
@@ -201,35 +206,4 @@ func (p *place) waitLoss(ctx context.Context, at kv.Revision) error {
 		return lost != nil || len(b.Events) > 0
 	})
 	return cmp.Or(err, lost)
-}
-
-// pollInterval is the time between two reads of the keys if the client must poll, because a limit on watches or streams has rejected
-// its watch.
-const pollInterval = time.Second
-
-// waitEvent waits for the first event of a watch. It also returns nil after a compaction, and after pollInterval if
-// a limit rejects the watch. The caller must therefore read the keys again.
-func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
-	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
-}
-
-// waitBatch is like waitEvent, but waits for a batch for which wanted returns true.
-func waitBatch(ctx context.Context, s kv.Watcher, w kv.WatchRequest, wanted func(*kv.WatchBatch) bool) error {
-	for batch, err := range s.Watch(ctx, w) {
-		switch {
-		case errors.Is(err, kv.ErrCompacted):
-			return nil
-		case errors.Is(err, kv.ErrTooManyWatches), errors.Is(err, kv.ErrTooManyStreams):
-			retry.Sleep(ctx, pollInterval)
-			return context.Cause(ctx)
-		case err != nil:
-			return err
-		case wanted(&batch):
-			return nil
-		}
-	}
-	if ctx.Err() == nil {
-		return kv.ErrUnavailable // the watch ended without an error
-	}
-	return context.Cause(ctx)
 }

@@ -57,13 +57,20 @@ func (p Proxy) Campaign(ctx context.Context, name, value string) (Holder, error)
 // if it neither holds the lock nor waits.
 func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	own, err := p.find(ctx, name)
-	if err != nil || own.created == 0 {
-		return Holder{}, cmp.Or(err, error(ErrLost))
+	if err != nil {
+		return Holder{}, err
 	}
-	if blocking, _, err := own.read(ctx); err != nil || len(blocking) > 0 {
-		return Holder{}, cmp.Or(err, error(ErrHeld))
+	if own.created == 0 {
+		return Holder{}, ErrLost
 	}
-	return Holder{string(own.key), own.created}, nil
+	blocking, _, err := own.read(ctx)
+	if err != nil {
+		return Holder{}, err
+	}
+	if len(blocking) > 0 {
+		return Holder{}, ErrHeld
+	}
+	return Holder{Key: string(own.key), Token: own.created}, nil
 }
 
 // Proclaim publishes a new value of the leader with the given fencing token.
@@ -87,40 +94,50 @@ func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	res, err := kv.GetKeys(ctx, p.Store, 0, decimal, own.key)
 	for _, k := range res.KVs {
 		if k != nil && k.Lease == p.Lease {
-			own.key, own.created, own.limit = k.Key, k.CreateRevision, limit(k.Value)
+			own.key = k.Key
+			own.created = k.CreateRevision
+			own.limit = limit(k.Value)
 		}
 	}
 	return own, err
 }
 
+// acquire creates the key of the lease with the given value, unless the key exists. It then waits for the lock for at most p.Wait.
 func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, error) {
 	own, err := p.find(ctx, name)
+	if err != nil {
+		return Holder{}, err
+	}
 	isNew := own.created == 0
-	switch {
-	case err != nil:
-	case isNew:
-		err = p.enter(ctx, own, value)
-	case own.limit != limit(value):
-		err = kv.Errorf(kv.Exists, "the lease already uses this lock with another number of holders; use another lease")
+	if isNew {
+		if err := p.enter(ctx, own, value); err != nil {
+			return Holder{}, err
+		}
+	} else if own.limit != limit(value) {
+		return Holder{}, kv.Errorf(kv.Exists, "the lease already uses this lock with another number of holders; use another lease")
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, p.Wait, ErrHeld)
 	defer cancel()
-	for err == nil {
-		var blocking []kv.KeyValue
-		var at kv.Revision
-		switch blocking, at, err = own.read(ctx); {
-		case err != nil:
-		case len(blocking) == 0:
-			return Holder{string(own.key), own.created}, nil
-		case p.Wait == 0 && isNew:
-			err = p.leave(ctx, own, blocking)
-		default:
-			if err = own.wait(waiting, append(blocking, kv.KeyValue{Key: own.key}), at); err != nil {
-				err = cmp.Or(context.Cause(waiting), err)
+	for {
+		blocking, at, err := own.read(ctx)
+		if err != nil {
+			return Holder{}, err
+		}
+		if len(blocking) == 0 {
+			return Holder{Key: string(own.key), Token: own.created}, nil
+		}
+		if p.Wait == 0 && isNew { // a call that does not wait must not stay in the queue
+			if err := p.leave(ctx, own, blocking); err != nil {
+				return Holder{}, err
 			}
+			continue
+		}
+		// The deletion of the own key also ends the wait, so that the caller learns of the end of its lease.
+		watched := append(blocking, kv.KeyValue{Key: own.key})
+		if err := own.wait(waiting, watched, at); err != nil {
+			return Holder{}, cmp.Or(context.Cause(waiting), err)
 		}
 	}
-	return Holder{}, err
 }
 
 // enter adds p.Lease to the wait queue of a lock by creating its key. Unlike [place.enter], it sends at most one write request, so that the
@@ -129,9 +146,13 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	own.limit = limit(value)
 	if p.Wait == 0 {
 		blocking, _, err := own.list(ctx, own.before(0, 0))
-		isOwn := func(k kv.KeyValue) bool { return k.Lease == p.Lease } // a concurrent copy of the call has created it
-		if err != nil || len(blocking) > 0 && !slices.ContainsFunc(blocking, isOwn) {
-			return cmp.Or(err, error(ErrHeld))
+		if err != nil {
+			return err
+		}
+		// A concurrent copy of the call can have created the key of this lease.
+		hasEntered := slices.ContainsFunc(blocking, func(k kv.KeyValue) bool { return k.Lease == p.Lease })
+		if len(blocking) > 0 && !hasEntered {
+			return ErrHeld
 		}
 	}
 	return own.put(ctx, p.Lease, value)

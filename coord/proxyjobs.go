@@ -13,7 +13,8 @@ import (
 // The context of the job's lock does not end when the lease expires, and the lock has no [Lock.Lease].
 func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, error) {
 	q := NewQueue(p.Store, name, opts...)
-	if j, err := p.resume(ctx, q); j != nil || err != nil {
+	j, err := p.resume(ctx, q)
+	if j != nil || err != nil {
 		return j, err
 	}
 	waiting, cancel := context.WithTimeout(ctx, p.Wait)
@@ -23,9 +24,11 @@ func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, er
 		if j != nil || err != nil || waiting.Err() != nil {
 			return j, err
 		}
-		if err := q.waitChange(waiting, at); waiting.Err() != nil {
-			return nil, context.Cause(ctx)
-		} else if err != nil {
+		err = q.waitChange(waiting, at)
+		if waiting.Err() != nil {
+			return nil, context.Cause(ctx) // nil if only p.Wait has passed
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -49,29 +52,30 @@ func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	}
 	key := p.workerKey(q)
 	_, err := p.Store.Txn(ctx, kv.Txn{
-		Compare: []kv.Compare{{Key: key, Target: kv.CompareCreate}}, Success: []kv.Op{{Kind: kv.OpPut, Key: key, Lease: p.Lease}},
+		Compare: []kv.Compare{{Key: key, Target: kv.CompareCreate}},
+		Success: []kv.Op{{Kind: kv.OpPut, Key: key, Lease: p.Lease}},
 	})
 	return err
 }
 
-// workerKey returns the key that records which job of q was claimed with the lease p.Lease. In this key, "lease-" precedes the lease ID,
-// because a key that ends with a slash and the ID of its lease would be mistaken for the key of a lock.
+// workerKey returns the key that stores which job of q the lease has claimed. The key does not end with the plain lease ID,
+// because it would then be the key of a lock.
 func (p Proxy) workerKey(q *Queue) []byte {
 	return []byte(q.name + queuekey.Workers + "lease-" + p.Lease.String())
 }
 
 func (p Proxy) newJob(ctx context.Context, q *Queue, entry string) *Job {
 	l := &Lock{place: place{store: p.Store, key: []byte(q.name + queuekey.Claims + entry)}, ctx: ctx}
-	l.release.Do(func() {}) // Release has nothing to do: the other process owns the lease
+	l.releaseOnce.Do(func() {}) // Release has nothing to do: the other process owns the lease
 	return &Job{queue: q, entry: entry, lock: l, lease: p.Lease, workerKey: p.workerKey(q)}
 }
 
 func (p Proxy) tryClaim(ctx context.Context, q *Queue, entry string) (*Job, error) {
 	j := p.newJob(ctx, q, entry)
-	switch err := j.claim(ctx); {
-	case err != nil:
+	if err := j.claim(ctx); err != nil {
 		return nil, err
-	case j.lock.place.created == 0: // a concurrent copy of the call can have claimed another job
+	}
+	if j.lock.place.created == 0 { // a concurrent copy of the call can have claimed another job
 		return p.resume(ctx, q)
 	}
 	return j.unlessExhausted(ctx)
@@ -87,7 +91,8 @@ func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 	return j.unlessExhausted(ctx)
 }
 
-// claimed returns the job of q that the lease has claimed. It returns nil without an error if the lease has not received a job yet.
+// claimed returns the job that the lease has claimed, or [ErrLost] if that claim has ended. It returns nil without an
+// error if the lease has not received a job yet.
 func (p Proxy) claimed(ctx context.Context, q *Queue) (*Job, error) {
 	if err := q.opts.check(q.name); err != nil {
 		return nil, err

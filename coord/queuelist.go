@@ -47,8 +47,8 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter counts the jobs of each queue from a list of keys. It must receive the keys in ascending order, because it relies on
-// three consequences: a claim key precedes its job key, older jobs precede newer ones, and the keys of idle workers come last.
+// jobCounter counts the jobs of queues. It needs the keys in ascending order. In this order, each claim precedes its job,
+// older entries precede newer ones, and the idle workers are last.
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key
@@ -60,6 +60,7 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 		return
 	}
 	key := string(k.Key)
+	// The key of a queue has the form NAME/KIND/ENTRY. start and end are the positions of the slashes around KIND.
 	end := strings.LastIndexByte(key, '/')
 	start := strings.LastIndexByte(key[:max(end, 0)], '/')
 	if start < 1 || !queuekey.IsEntry(key[end+1:]) {
@@ -69,7 +70,8 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 	q := c.queues[name]
 	_, deliveries := queuekey.ParseEntry(entry)
 	attempts := deliveries + k.Version - 1
-	switch lease, claimed := c.claims[name+queuekey.Claims+entry]; {
+	lease, claimed := c.claims[name+queuekey.Claims+entry]
+	switch {
 	case kind == queuekey.Claims:
 		c.claims[key] = k.Lease
 		return
@@ -83,7 +85,7 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 		q.WaitingSince = cmp.Or(q.WaitingSince, queuekey.TimeOf(entry))
 	case lease != 0:
 		q.Running++
-		attempts-- // the current one has not failed
+		attempts-- // the current attempt has not failed
 	default:
 		q.Delayed++
 	}

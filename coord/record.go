@@ -44,10 +44,12 @@ func newRecord(o *options) (r record, err error) {
 		r.Lock = "shared"
 	case 1:
 	default:
-		r.Lock, r.Slots = "slots", o.slots
+		r.Lock = "slots"
+		r.Slots = o.slots
 	}
 	if o.info != nil {
-		if r.Info, err = json.Marshal(o.info); err != nil {
+		r.Info, err = json.Marshal(o.info)
+		if err != nil {
 			return r, kv.Errorf(kv.InvalidArgument, "encode the value of the option Info: %w", err)
 		}
 	}
@@ -72,7 +74,9 @@ type claimRecord struct {
 func (j *Job) encodeClaim() []byte {
 	r := claimRecord{Started: time.Now().UTC()}
 	if j.workerKey == nil { // the worker of a Proxy is another process
-		r.Host, r.PID = j.lock.lease.keeper.process.Host, j.lock.lease.keeper.process.PID
+		worker := &j.lock.lease.keeper.process
+		r.Host = worker.Host
+		r.PID = worker.PID
 	}
 	value, _ := json.Marshal(r) // never fails for these fields
 	return value

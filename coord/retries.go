@@ -19,7 +19,10 @@ type retryPolicy struct {
 }
 
 // The delays of [Queue.Work] without the option [RetryDelay].
-const defaultFirstDelay, defaultMaxDelay = 100 * time.Millisecond, time.Minute
+const (
+	defaultFirstDelay = 100 * time.Millisecond
+	defaultMaxDelay   = time.Minute
+)
 
 // RetryDelay makes a failed job wait before a worker receives it again. The argument first is the delay after the first attempt. The
 // delay doubles with each further attempt, up to limit. Other jobs do not wait. If first is 0, there is no delay.
@@ -27,7 +30,11 @@ const defaultFirstDelay, defaultMaxDelay = 100 * time.Millisecond, time.Minute
 // Without this option, the delays of [Queue.Work] grow from 100 ms to one minute, and [Job.Return] has no delay. A server of
 // etcd does not support delays.
 func RetryDelay(first, limit time.Duration) Option {
-	return func(o *options) { o.retries.hasDelay, o.retries.first, o.retries.maxDelay = true, first, limit }
+	return func(o *options) {
+		o.retries.hasDelay = true
+		o.retries.first = first
+		o.retries.maxDelay = limit
+	}
 }
 
 // MaxAttempts moves a job to the dead letters of its queue after n attempts have failed. The crash of a worker counts as
@@ -49,7 +56,7 @@ func (p *retryPolicy) check() error {
 func (p *retryPolicy) delay(attempt int64) time.Duration {
 	d := p.first
 	for ; attempt > 1 && d > 0 && d < p.maxDelay; attempt-- {
-		d += min(d, p.maxDelay-d)
+		d += min(d, p.maxDelay-d) // doubles d up to the limit, without an overflow
 	}
 	return d
 }
@@ -69,7 +76,8 @@ func (j *Job) Interrupt(ctx context.Context) error { return j.requeue(ctx, j.Att
 
 // Fail is like [Job.Return], and stores the first 500 bytes of a reason; see [JobInfo.Reason].
 func (j *Job) Fail(ctx context.Context, reason string) error {
-	switch p := &j.queue.opts.retries; {
+	p := &j.queue.opts.retries
+	switch {
 	case p.isLast(j.Attempt):
 		return j.moveToDead(ctx, j.Attempt, reason)
 	case p.hasDelay:
@@ -83,8 +91,9 @@ func (j *Job) Fail(ctx context.Context, reason string) error {
 // the worker should pause before its next job.
 func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
+	hasRetryOptions := p.hasDelay || p.maxAttempts > 0
 	switch {
-	case stopped && (p.hasDelay || p.maxAttempts > 0): // see Job.Attempt
+	case stopped && hasRetryOptions: // the stop of a worker must not use up an attempt; see Job.Attempt
 		return errors.Join(cause, j.Interrupt(ctx))
 	case stopped:
 		return errors.Join(cause, j.requeue(ctx, j.Attempt, 0, ""))
@@ -111,8 +120,9 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 // delay therefore does not depend on the clock of any worker. Workers of Concord's first release do not know delays, but they also
 // skip the job, because it looks claimed.
 func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, reason string) error {
-	name, entry := j.queue.name, queuekey.NewEntry(time.Now().Add(delay), j.ID, attempts)
-	if entry == j.entry { // the clock is coarse
+	name := j.queue.name
+	entry := queuekey.NewEntry(time.Now().Add(delay), j.ID, attempts)
+	if entry == j.entry { // a coarse clock can repeat the old entry, which the same transaction deletes
 		entry = queuekey.NewEntry(time.Now().Add(delay+1), j.ID, attempts)
 	}
 	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + queuekey.Jobs + entry), Value: j.Data}}
@@ -127,9 +137,10 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 		}
 		return j.endMove(ctx, err, 0, reason)
 	}
-	err := j.replace(ctx, append(withFailure, delayClaim([]byte(name+queuekey.Claims+entry), delay, reason)))
+	claim := []byte(name + queuekey.Claims + entry)
+	err := j.replace(ctx, append(withFailure, delayClaim(claim, delay, reason)))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota has room for the delay without its reason
-		err = j.replace(ctx, append(ops, delayClaim([]byte(name+queuekey.Claims+entry), delay, "")))
+		err = j.replace(ctx, append(ops, delayClaim(claim, delay, "")))
 	}
 	if errors.Is(err, kv.ErrUnsupported) { // etcd has no keys with a TTL; the error makes the worker pause instead
 		err = errors.Join(err, j.replace(ctx, ops))
@@ -137,6 +148,7 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 	return j.endMove(ctx, err, delay, reason)
 }
 
+// delayClaim returns the operation that keeps all workers from a job until the delay has passed. key is the job's claim key.
 func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
@@ -162,7 +174,8 @@ const fullDelay = 5 * time.Second
 // delivery. Otherwise the job would be delivered again at once and block the later jobs. Those jobs must run, because finishing them
 // frees space.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
-	if l := j.lock; errors.Is(moved, kv.ErrNoSpace) {
+	if errors.Is(moved, kv.ErrNoSpace) {
+		l := j.lock
 		t := kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{delayClaim(l.place.key, max(delay, fullDelay), reason)}}
 		res, err := j.queue.store.Txn(ctx, t)
 		l.deleted = err == nil && res.Succeeded // the key no longer belongs to the lock
@@ -170,12 +183,14 @@ func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, rea
 	return errors.Join(moved, j.lock.Release(ctx))
 }
 
+// moveToDead replaces the job with a dead letter, in one transaction with the operations more.
 func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, more ...kv.Op) error {
 	key := j.queue.name + queuekey.Dead + queuekey.NewEntry(time.Now(), j.ID, attempts)
 	ctx, cancel := j.beginMove(ctx)
 	defer cancel()
 	letter := kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}
-	err := j.replace(ctx, append([]kv.Op{letter, {Kind: kv.OpPut, Key: []byte(key + queuekey.Reason), Value: shortReason(reason)}}, more...))
+	putReason := kv.Op{Kind: kv.OpPut, Key: []byte(key + queuekey.Reason), Value: shortReason(reason)}
+	err := j.replace(ctx, append([]kv.Op{letter, putReason}, more...))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // without the reason, the move needs no space
 		err = j.replace(ctx, append([]kv.Op{letter}, more...))
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DeleteCurrent executes deletions on the condition that key has not been written since the call began. A delayed duplicate of the
-// transaction therefore cannot delete a newer value. DeleteCurrent is for a caller that does not know who has written key.
+// DeleteCurrent executes deletions for a caller that does not know the revision of key. The transaction does not succeed if
+// key is written after the call has begun. A late copy of the request therefore cannot delete a later value.
 //
 // This condition needs the permission to read key. Without it, the deletions have no condition.
 func DeleteCurrent(ctx context.Context, s kv.KV, key []byte, deletions []kv.Op) (kv.TxnResult, error) {

@@ -14,7 +14,7 @@ type pacedKey struct{}
 // pacing records when a rate limit last rejected a call that used a context from [Paced].
 type pacing struct {
 	report func(error)
-	turn   chan struct{} // contains a value during the call whose turn it is
+	turn   chan struct{} // a semaphore: while the calls are throttled, only its holder sends requests
 	last   atomic.Pointer[rejection]
 }
 
@@ -23,8 +23,8 @@ type rejection struct {
 	at  time.Time
 }
 
-// recent is how long a rejection by a rate limit counts for [Throttled]. It is longer than the pause between two attempts of a call.
-const recent = 5 * time.Second
+// throttledFor is how long the calls count as throttled after a rejection. It is longer than the pause between two attempts.
+const throttledFor = 5 * time.Second
 
 // Paced returns a context that makes the client retry a call that a rate limit rejects, until the call times out. Use it for a task that
 // needs several calls. If the whole task were retried instead, its first call would use up the allowed rate each time.
@@ -53,7 +53,8 @@ func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (
 	}
 	for {
 		if Throttled(ctx) == nil {
-			if res, err = call(Unpaced(ctx)); !WaitsForRate(ctx, err) {
+			res, err = call(Unpaced(ctx))
+			if !WaitsForRate(ctx, err) {
 				return res, err
 			}
 		}
@@ -65,7 +66,9 @@ func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (
 		if Throttled(ctx) != nil {
 			break
 		}
-		<-p.turn // during an outage, each call would otherwise wait for the timeouts of all others
+		// The throttling has ended during the wait, so the calls run concurrently again. During an outage, each call would
+		// otherwise wait for the timeouts of all calls before it.
+		<-p.turn
 	}
 	defer func() { <-p.turn }()
 	return call(ctx)
@@ -78,19 +81,23 @@ func WaitsForRate(ctx context.Context, err error) bool {
 	if p == nil || !errors.Is(err, kv.ErrRateLimited) {
 		return false
 	}
-	if before := p.last.Swap(&rejection{err, time.Now()}); before == nil || time.Since(before.at) >= time.Minute {
+	previous := p.last.Swap(&rejection{err: err, at: time.Now()})
+	if previous == nil || time.Since(previous.at) >= time.Minute {
 		p.report(err)
 	}
 	return true
 }
 
-// Throttled returns the error with which a rate limit has recently rejected a call with ctx, or nil. After such a rejection, a timeout may
-// be due to the rate limit, and says nothing about the keys.
+// Throttled returns the last rejection by a rate limit, if a call with ctx has received one recently, and otherwise nil.
+// After such a rejection, a timeout can be the result of the rate limit, and shows nothing about the state of the keys.
 func Throttled(ctx context.Context) error {
-	if p, _ := ctx.Value(pacedKey{}).(*pacing); p != nil {
-		if r := p.last.Load(); r != nil && time.Since(r.at) < recent {
-			return r.err
-		}
+	p, _ := ctx.Value(pacedKey{}).(*pacing)
+	if p == nil {
+		return nil
 	}
-	return nil
+	last := p.last.Load()
+	if last == nil || time.Since(last.at) >= throttledFor {
+		return nil
+	}
+	return last.err
 }

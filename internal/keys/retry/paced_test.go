@@ -21,7 +21,7 @@ func TestThrottledForgetsOldRejections(t *testing.T) {
 		if !WaitsForRate(Paced(ctx), kv.ErrRateLimited) || !errors.Is(Throttled(ctx), kv.ErrRateLimited) {
 			t.Error("a rejection does not count")
 		}
-		time.Sleep(recent)
+		time.Sleep(throttledFor)
 		if err := Throttled(ctx); err != nil {
 			t.Errorf("an old rejection counts: %v", err)
 		}

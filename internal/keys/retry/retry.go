@@ -33,8 +33,8 @@ func Temporary(err error) bool {
 	case kv.Unavailable:
 		return true
 	case kv.ResourceExhausted:
-		// Other limit errors, such as a full store or a result that is too large, do not go away by themselves. A retry would hide them
-		// from the only person who can correct them.
+		// The other errors with this code, such as a full store or a result that is too large, do not end by
+		// themselves. A retry would hide them from the person who can correct them.
 		return slices.ContainsFunc(passingLimits, func(limit error) bool { return errors.Is(err, limit) })
 	case kv.Canceled:
 		// A member that shuts down cancels its requests, and another member can serve them. A

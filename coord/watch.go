@@ -1,0 +1,41 @@
+package coord
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// pollInterval is the time between two reads of the keys if the client must poll, because a limit on watches or streams has rejected
+// its watch.
+const pollInterval = time.Second
+
+// waitEvent waits for the first event of a watch. It also returns nil after a compaction, and after pollInterval if
+// a limit rejects the watch. The caller must therefore read the keys again.
+func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
+	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
+}
+
+// waitBatch is like waitEvent, but waits for a batch for which wanted returns true.
+func waitBatch(ctx context.Context, s kv.Watcher, w kv.WatchRequest, wanted func(*kv.WatchBatch) bool) error {
+	for batch, err := range s.Watch(ctx, w) {
+		switch {
+		case errors.Is(err, kv.ErrCompacted):
+			return nil
+		case errors.Is(err, kv.ErrTooManyWatches), errors.Is(err, kv.ErrTooManyStreams):
+			retry.Sleep(ctx, pollInterval)
+			return context.Cause(ctx)
+		case err != nil:
+			return err
+		case wanted(&batch):
+			return nil
+		}
+	}
+	if ctx.Err() == nil {
+		return kv.ErrUnavailable // the watch ended without an error
+	}
+	return context.Cause(ctx)
+}
