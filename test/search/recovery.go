@@ -86,6 +86,16 @@ func (c *cluster) checkShape() (voters int, err error) {
 	if alarms := last.Alarms(); len(alarms) > 0 {
 		return 0, fmt.Errorf("alarms are raised: %v", alarms)
 	}
+	overview, err := last.Capabilities().ClusterAdmin.Overview(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, m := range overview.Members {
+		// A member can write again although it still counts as failed. The autopilot may then replace it a moment later.
+		if running[m.ID] && m.Unacknowledged {
+			return 0, fmt.Errorf("the status says that %s does not work: %s", m.Name, m.Fault)
+		}
+	}
 	members, err := last.Members(ctx)
 	if err != nil {
 		return 0, err
