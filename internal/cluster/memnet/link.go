@@ -147,7 +147,9 @@ func (e *conn) Write(b []byte) (sent int, err error) {
 			return sent, e.fail("write", net.ErrClosed)
 		case e.write.passed():
 			return sent, e.fail("write", os.ErrDeadlineExceeded)
-		case !l.route.Cut && e.peer.closed:
+		case !l.route.Cut && e.peer.closed && e.arrived() == len(e.inbox):
+			// The news of the close must not overtake delayed data. gRPC would retry its calls in a busy loop until its
+			// reader has that data, and virtual time would stand still.
 			return sent, e.fail("write", syscall.EPIPE)
 		case len(b) == 0:
 			return sent, nil

@@ -238,6 +238,22 @@ func TestRouteDelaysDataInOrder(t *testing.T) {
 	})
 }
 
+func TestCloseDoesNotOvertakeDelayedData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, a, b := connected(t)
+		n.SetRoute("a", "b", Route{Delay: time.Second})
+		send(t, b, "last")
+		if err := b.Close(); err != nil {
+			t.Fatal(err)
+		}
+		send(t, a, "too late")
+		receive(t, a, "last")
+		if _, err := a.Write([]byte("x")); !errors.Is(err, syscall.EPIPE) {
+			t.Errorf("write after the last data has arrived: got error %v, want EPIPE", err)
+		}
+	})
+}
+
 func TestRouteStallsAtLargeWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := connected(t)
