@@ -125,6 +125,7 @@ func (c *cluster) addMachine() *machine {
 	name := fmt.Sprintf("n%d", number)
 	m := &machine{number: number, name: name, addr: name + ":2380", clientAddr: name + ":2379", disk: &vfs.Mem{CanExchange: c.canExchange}}
 	m.triggers = &c.triggers
+	m.syncDelay = c.syncTime
 	for _, other := range c.machines {
 		c.addRouteFaults(route{m.addr, other.addr}, routeFaults{})
 		c.addRouteFaults(route{other.addr, m.addr}, routeFaults{})

@@ -327,6 +327,7 @@ func TestEvidenceIsInTheProduct(t *testing.T) {
 func TestPairControls(t *testing.T) {
 	wantFinding(t, checkPair(kv.RangeResult{KVs: []kv.KeyValue{{ModRevision: 2}, {ModRevision: 3}}}, 0), "a part of a transaction")
 	wantFinding(t, checkPair(kv.RangeResult{}, 1), "has gone back")
+	wantFinding(t, checkCurrent(kv.RangeResult{KVs: []kv.KeyValue{{ModRevision: 2}}}, 3), "lacks the acknowledged write")
 }
 
 func TestWatchdogControl(t *testing.T) {

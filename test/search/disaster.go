@@ -50,7 +50,7 @@ func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
 		if m != founder {
 			err = errors.Join(err, wipe(m.disk))
 		}
-		m.update(func(s *machineState) { *s = machineState{rejoin: m != founder} })
+		m.update(func(s *machineState) { *s = machineState{rejoin: m != founder, syncDelay: c.syncTime} })
 	}
 	return status.Revision, err
 }

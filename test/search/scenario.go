@@ -31,6 +31,7 @@ type settings struct {
 	leaderReads          bool
 	canExchange          bool // see vfs.Mem
 	latency              time.Duration
+	syncTime             time.Duration // of a disk without a fault
 	// servers is true if the members serve clients over the network. auth is true if these clients need access tokens.
 	servers, auth bool
 	backups       bool // the members have a schedule for backups
@@ -105,6 +106,7 @@ func drawScenario(seed uint64, faults []*fault) scenario {
 		leaderReads:   pick(rng, false, true),
 		canExchange:   pick(rng, false, true, true),
 		latency:       pick(rng, 100*time.Microsecond, time.Millisecond, 10*time.Millisecond),
+		syncTime:      pick(rng, 0, time.Millisecond, 20*time.Millisecond),
 		servers:       pick(rng, false, true),
 		backups:       pick(rng, false, false, true),
 		lockTTL:       pick(rng, 2*time.Second, 5*time.Second, 10*time.Second),
@@ -271,7 +273,8 @@ func planFault(rng *rand.Rand, f *fault) plannedFault {
 
 func (s scenario) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "seed %d: %d founders, %d latecomers, level %d, latency %v\n", s.seed, s.founders, s.latecomers, s.level, s.latency)
+	fmt.Fprintf(&b, "seed %d: %d founders, %d latecomers, level %d, latency %v, sync time %v\n",
+		s.seed, s.founders, s.latecomers, s.level, s.latency, s.syncTime)
 	fmt.Fprintf(&b, "snapshot bytes %d, dead after %v, remove after %v, leader reads %v, exchange of files %v\n",
 		s.snapshotBytes, s.deadAfter, s.removeAfter, s.leaderReads, s.canExchange)
 	fmt.Fprintf(&b, "servers %v, authentication %v, backups %v, TTL of locks %v, %d zones, leader zone %q\n",

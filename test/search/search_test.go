@@ -69,10 +69,10 @@ func runSeed(t *testing.T, seed uint64, without string) *report {
 func faultsWithout(t *testing.T, names string) []*fault {
 	t.Helper()
 	faults := slices.Clone(allFaults)
-	for _, name := range strings.FieldsFunc(names, func(r rune) bool { return r == ',' }) {
+	for _, name := range strings.FieldsFunc(names, func(r rune) bool { return r == ',' || r == ' ' }) {
 		i := slices.IndexFunc(faults, func(f *fault) bool { return f.name == name })
 		if i < 0 {
-			t.Fatalf("unknown fault %q", name)
+			t.Fatalf("unknown fault %q; docs/contributing/search.md lists the names", name)
 		}
 		faults = slices.Delete(faults, i, i+1)
 	}
@@ -123,11 +123,14 @@ func TestSearch(t *testing.T) {
 	for _, what := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%7d  %s", counts[what], what)
 	}
-	isCampaign := scenarios >= campaignScenarios && *without == "" && !*repeat
-	if err := checkReach(counts); err != nil && isCampaign {
-		t.Error(err)
-	} else if err != nil {
-		t.Logf("%v; this fails a run of at least %d scenarios with all faults", err, campaignScenarios)
+	usesAllFaults := *without == "" && !*repeat
+	switch {
+	case usesAllFaults && scenarios >= campaignScenarios:
+		if err := checkReach(counts); err != nil {
+			t.Error(err)
+		}
+	case usesAllFaults:
+		t.Logf("the reach of the search is checked only in a run of at least %d scenarios", campaignScenarios)
 	}
 	if counts["vote"] == 0 {
 		t.Error("the checker has seen no vote")

@@ -181,7 +181,7 @@ func (w *workload) start(number int, r round) (stop func()) {
 // requests returns one function for each client of the round r. The client calls this function repeatedly.
 func (w *workload) requests(r round) []request {
 	all := slices.Repeat([]request{(*client).useKey}, keyClients)
-	all = append(all, (*client).usePair, (*client).holdLease, (*client).updateOrCreate, (*client).watchKey)
+	all = append(all, (*client).usePair, (*client).readEverywhere, (*client).holdLease, (*client).updateOrCreate, (*client).watchKey)
 	for i := range w.nextRevisions {
 		all = append(all, func(c *client, ctx context.Context, conn connection) error {
 			return c.watchAll(ctx, conn, &w.nextRevisions[i])
@@ -426,4 +426,41 @@ func (w *workload) finishRound() error {
 		}
 		return nil
 	})
+}
+
+// readEverywhere writes a key, and then reads it on all members at once. A random read would rarely meet a former leader in the
+// short time in which that member does not know that it was replaced.
+func (c *client) readEverywhere(ctx context.Context, conn connection) error {
+	const key = "everywhere"
+	writeCtx, cancel := context.WithTimeout(ctx, time.Second) // a longer wait for a former leader would miss that time
+	defer cancel()
+	written, err := kv.Put(writeCtx, conn, key, c.newValue())
+	if err != nil {
+		return err
+	}
+	ctx, cancel = context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	var readers sync.WaitGroup
+	for _, p := range c.running() {
+		member := connection{Store: p.node.Load(), history: c.history, process: p}
+		level := pick(c.rng, kv.Strong, kv.Leader)
+		readers.Go(func() {
+			result, err := member.Range(ctx, kv.Range{Key: []byte(key), Level: level})
+			if err != nil {
+				return
+			}
+			if err := checkCurrent(result, written.Revision); err != nil {
+				c.report.fail("a read on %s at the level %v %v", member.name(), level, err)
+			}
+		})
+	}
+	readers.Wait()
+	return nil
+}
+
+func checkCurrent(result kv.RangeResult, written kv.Revision) error {
+	if len(result.KVs) == 0 || result.KVs[0].ModRevision < written {
+		return fmt.Errorf("lacks the acknowledged write of revision %d", written)
+	}
+	return nil
 }

@@ -19,7 +19,7 @@ SIM = go test ./test/simulator -run '^TestSeeds$$' -count=1 -v -timeout 0 -sim.s
 sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, from seed START (1)
 	$(SIM) -sim.seeds=$(SEEDS) -sim.time=24h
 
-SEARCH = go test ./test/search -run '^TestSearch$$' -count=1 -v -timeout 0 -search.seeds=$(SEEDS) -search.time=$(TIME) -search.without=$(WITHOUT)
+SEARCH = go test ./test/search -run '^TestSearch$$' -count=1 -v -timeout 0 -search.seeds=$(SEEDS) -search.time=$(TIME) -search.without='$(WITHOUT)'
 TIME ?= 1h
 search: START = 0
 search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME (1h), from seed START (a new one), except the faults in WITHOUT
