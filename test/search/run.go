@@ -88,10 +88,14 @@ func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 	})
 	stopWatchdog()
 
+	began := time.Now()
 	for _, h := range histories {
 		if err := h.check(); err != nil {
 			r.fail("history of the clients: %w", err)
 		}
+	}
+	if took := time.Since(began); took > 10*time.Second {
+		fmt.Printf("seed %d: the check of the history has taken %v\n", s.seed, took.Round(time.Second))
 	}
 	if r.err() == nil {
 		return r, nil

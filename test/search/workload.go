@@ -122,8 +122,13 @@ type client struct {
 	// remote is the client that sends requests over the network. It is nil if this simulated client calls the members directly.
 	remote *netclient.Client
 	// revisions contains, for each member process, the revision at which this client last read the keys under "pair/" from it.
-	revisions map[*process]kv.Revision
+	revisions     map[*process]kv.Revision
+	unknownWrites int
 }
+
+// maxUnknownWrites limits the writes with an unknown outcome of one client in one round. Each of them can double the time of the
+// check for linearizability.
+const maxUnknownWrites = 10
 
 // request is what a client does again and again.
 type request func(*client, context.Context, connection) error
@@ -243,8 +248,10 @@ func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 	defer cancel()
 	key := pick(c.rng, c.keys...)
 	recorder := c.history.operations.Recorder(conn, c.number, pick(c.rng, kv.Strong, kv.Leader))
-	switch n := c.rng.IntN(10); {
-	case n < 4:
+	n := c.rng.IntN(10)
+	onlyReads := n < 4 || c.unknownWrites >= maxUnknownWrites
+	switch {
+	case onlyReads:
 		_, err = recorder.Get(ctx, key)
 	case n < 7:
 		_, err = recorder.Put(ctx, key, c.newValue())
@@ -256,6 +263,9 @@ func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 		if err == nil || errors.Is(err, kv.ErrKeyNotFound) {
 			_, err = recorder.Swap(ctx, key, c.newValue(), old.ModRevision)
 		}
+	}
+	if !onlyReads && err != nil && lincheck.MayHaveHappened(err) {
+		c.unknownWrites++
 	}
 	return err
 }
