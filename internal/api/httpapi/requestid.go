@@ -89,8 +89,8 @@ func (r *Request) UnlessDone(key string, refusal error) error {
 	return err
 }
 
-// Never returns a transaction that never executes op, because its condition is always false. Use it to detect a repeated request:
-// the transaction reports success only if the store returns the saved result of an earlier request with the same request ID.
+// Never returns a transaction whose condition is always false, so it never executes op. Use it to ask whether a request ID was
+// already used: the store answers a known ID with the result of the first request, so success can only come from that request.
 func Never(op kv.Op) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
 }

@@ -190,7 +190,7 @@ func Fingerprint(secret string) [sha256.Size]byte {
 	return sha256.Sum256([]byte("concord secret fingerprint\x00" + secret))
 }
 
-// Fingerprint returns the [Fingerprint] of the first secret.
+// Fingerprint returns a SHA-256 hash that identifies the ring's first secret without revealing it.
 func (r *Ring) Fingerprint() [sha256.Size]byte { return Fingerprint(r.current.Load().secrets[0]) }
 
 // String returns a fixed text, so that logs never contain keys.

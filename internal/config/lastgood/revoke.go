@@ -107,8 +107,8 @@ func (c *Cache) scheduleRecheck() {
 	}
 }
 
-// recheckSaved reads the saved keys that the last read of the program did not include. No watch follows these keys, so the
-// cache would otherwise not notice that the permission for them was revoked.
+// recheckSaved detects revoked permissions for cached keys that the program no longer reads. The cache has no watch on these
+// keys that would report the revocation, so it reads them from the cluster again.
 func (c *Cache) recheckSaved() {
 	c.mu.Lock()
 	followed := c.followed
