@@ -41,6 +41,12 @@ class Blocking(Case):
         self.assertIsNone(queue.claim(wait=0))
         self.assertIn("dead", command("queue", "ls", self.name))
 
+    def test_lease_has_the_id_that_its_keys_show(self) -> None:
+        for _ in range(100):  # one ID in eight starts with a zero
+            with self.client.lease(ttl=3600) as lease:
+                self.client.put(self.name, "", lease=lease.id)
+                self.assertEqual(some(self.client.get(self.name)).lease, lease.id)
+
     def test_close_releases_everything(self) -> None:
         with concord.Client() as other:
             lock, watch = other.lock(self.name, ttl=3600), other.watch("unchanged")

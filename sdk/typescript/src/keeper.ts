@@ -27,7 +27,7 @@ export interface WaitOptions extends LeaseOptions {
 }
 
 export class Keeper {
-  readonly id = ((randomBytes(8).readBigUInt64BE() >> 1n) | 1n).toString(16);
+  readonly id = ((randomBytes(8).readBigUInt64BE() >> 1n) | 1n).toString(16).padStart(16, '0'); // members print 16 digits
   renewal: Request = { method: 'PUT', path: `/v1/leases/${this.id}` };
   cleanup: Request[] = [{ method: 'DELETE', path: `/v1/leases/${this.id}` }];
   /** Returns a job without counting the attempt. After the delivery, only an orderly stop may do this. */

@@ -71,6 +71,15 @@ test('job attempts', async ({ name }) => {
   assert.match(await command('queue', 'ls', name), /dead/);
 });
 
+test('a lease has the ID that its keys show', async ({ name }) => {
+  // One ID in eight starts with a zero.
+  for (let i = 0; i < 100; i++) {
+    await using lease = await client.lease(hour);
+    await client.put(name, '', { lease: lease.id });
+    assert.equal((await client.get(name))?.lease, lease.id);
+  }
+});
+
 test('close', async ({ name }) => {
   const other = open();
   const [lock, lease, watch] = await Promise.all([other.lock(name, hour), other.lease(hour), other.watch({ key: 'unchanged' })]);

@@ -29,7 +29,7 @@ class Keeper(Resource):
             raise ValueError("the ttl must be positive")
         self.transport = transport
         self.what = what
-        self.id = f"{secrets.randbelow(2**63 - 1) + 1:x}"
+        self.id = f"{secrets.randbelow(2**63 - 1) + 1:016x}"  # members print a lease ID with 16 digits
         self.renewal = Request("PUT", f"/v1/leases/{self.id}")
         self.cleanup = [Request("DELETE", f"/v1/leases/{self.id}")]
         self.undo: Request | None = None
