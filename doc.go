@@ -11,7 +11,8 @@
 // Without options, [Open] returns a store that runs in this process only. It
 // opens no ports and uses one directory. With the option [Cluster] or [Peers],
 // several processes form one replicated store, and every member serves reads and
-// writes.
+// writes. Package embedded runs such a member together with its server, console
+// and automatic repair, in one call.
 //
 // A member of a cluster can need an option in these situations:
 //
@@ -19,6 +20,7 @@
 //	the network has no multicast                       Join, JoinDNS or JoinFile
 //	a new member must never form a second cluster      JoinOnly
 //	damaged data should be replaced automatically      Heal
+//	the number of members shrinks with clean stops     LeaveOnClose
 //	an operator replaces the damaged data of a member  Rejoin
 //	two clusters conflict (ErrClusterConflict)         KeepData on the valid one, Rejoin on the other
 //	an operator adds members, as in etcd               OperatorManaged, JoinExisting

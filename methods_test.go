@@ -23,7 +23,7 @@ func TestNodeMethods(t *testing.T) {
 		Follow Get Grant GrantPermission GrantRole History Identity Image KeepAlive Leases Leave Listen Members MemoryUsage
 		MoveLeader Name Overview PeerScheme PromoteMember Put Range ReadRules Ready RemoveMember Responds Revoke
 		RevokeAccessToken RevokePermission RevokeRole RevokeToken SetAlarm SetAutopilot SetDowngrade SetPassword
-		SetSettings Settings Status Subscribe TellLimit TellServed TimeToLive TokenCaller Txn UpdateMember User Users
+		SetSettings Settings Status Stop Subscribe TellLimit TellServed TimeToLive TokenCaller Txn UpdateMember User Users
 		Watch
 	`)
 	var got []string

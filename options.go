@@ -176,6 +176,14 @@ func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 // 4.
 func Heal() Option { return func(c *config) { c.Heal = true } }
 
+// LeaveOnClose makes [Node.Close] remove the member from its [Cluster], so that an application can scale down to one copy. The next
+// [Open] of the directory joins the cluster as a new member, and copies the data again. Close tries to leave for at most 15 election
+// timeouts; [Node.Stop] reports a failure.
+//
+// The last voter does not leave. If all members stop, only its directory has the current data, and the others wait for it at their
+// next start. Keep all directories in that case. A member that crashes does not leave either.
+func LeaveOnClose() Option { return func(c *config) { c.LeaveOnClose = true } }
+
 // KeepData resolves a conflict between two clusters that have the same name and secret. It declares
 // that the data of this member is the valid data. Start the members of the other cluster with
 // [Rejoin]. Without KeepData, a cluster with a single voter rejects writes during a conflict. This
@@ -236,8 +244,11 @@ type clusterConfig member.ClusterConfig
 
 // Size sets the number of members that form a new cluster; default 3. All members need the same
 // value. n must be more than half the number of Concord processes that start with an empty data
-// directory. Otherwise these processes could form two separate clusters. After the cluster is
-// formed, autopilot maintains n voters, unless [Settings] define another number.
+// directory. Otherwise these processes could form two separate clusters.
+//
+// Size does not limit the voters. A cluster that one to four members have formed grows to three voters when more members join;
+// [Settings].Voters has the rule. A closed voter keeps its vote unless a learner takes it. To run fewer members later, use
+// [LeaveOnClose].
 func Size(n int) ClusterOption { return func(c *clusterConfig) { c.Size = n } }
 
 // Join adds the peer addresses of members of this cluster (HOST or HOST:PORT, default port 2380).

@@ -32,6 +32,7 @@ type Config struct {
 	Rejoin          bool
 	Heal            bool
 	KeepData        bool
+	LeaveOnClose    bool
 	ServeConflict   bool
 	History         bool
 	InitialLevel    uint32
@@ -232,6 +233,9 @@ func (c *Config) validateCluster() error {
 func isForbiddenInName(r rune) bool { return r <= ' ' || r == '/' || r == 0x7f }
 
 func (c *Config) validatePeers() error {
+	if c.LeaveOnClose && c.Cluster.Name == "" {
+		return kv.Errorf(kv.InvalidArgument, "LeaveOnClose needs a cluster name, with which the member joins again at its next start")
+	}
 	if c.Rejoin && c.KeepData {
 		return kv.Errorf(kv.InvalidArgument,
 			"both Rejoin and KeepData are set: use KeepData for the member whose data is needed, and Rejoin for the others")

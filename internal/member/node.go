@@ -102,6 +102,8 @@ type Node struct {
 		killed atomic.Bool // a test ends the member without handing over leadership
 		// removal is the confirmation that the removal of this member is complete, or nil.
 		removal atomic.Pointer[removalResponse]
+		// Close sets these errors, and Stop returns them.
+		leaveErr, majorityErr error
 	}
 }
 

@@ -155,7 +155,8 @@ func (n *Node) Leave(ctx context.Context) error {
 // retire lets a learner replace this member as a voter, and then removes this member from the cluster. It retries, because an
 // attempt can fail while other members leave.
 func (n *Node) retire(ctx context.Context) error {
-	if _, ok := ctx.Deadline(); !ok {
+	_, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, 6*peercall.Timeout(n.cfg.ElectionTimeout))
 		defer cancel()
@@ -163,8 +164,9 @@ func (n *Node) retire(ctx context.Context) error {
 	// unknownOutcome is the error of an attempt that may have removed this member. It is returned instead of later errors,
 	// which would wrongly say that nothing was done.
 	var unknownOutcome error
+	var firstRefusal time.Time
 	for {
-		handoverTimedOut := n.Depart(ctx, replica.Leaving)
+		handover := n.Depart(ctx, replica.Leaving)
 		err := kv.Retire(ctx, n, n.id)
 		switch {
 		case err == nil:
@@ -175,7 +177,11 @@ func (n *Node) retire(ctx context.Context) error {
 			unknownOutcome = err
 		}
 		code := kv.CodeOf(err)
-		isTemporary := code == kv.Unavailable || code == kv.Internal || handoverTimedOut
+		isTemporary := code == kv.Unavailable || code == kv.Internal || handover.TimedOut
+		if !isTemporary && n.othersSeemToWork() {
+			firstRefusal = cmp.Or(firstRefusal, time.Now())
+			isTemporary = hasDeadline || time.Since(firstRefusal) < refusalTimeouts*peercall.Unit(n.cfg.ElectionTimeout)
+		}
 		if !isTemporary || n.replica.Status().Leaderless {
 			return cmp.Or(unknownOutcome, err)
 		}
@@ -190,4 +196,18 @@ func (n *Node) retire(ctx context.Context) error {
 		}
 		return cmp.Or(unknownOutcome, err)
 	}
+}
+
+// refusalTimeouts is the number of election timeouts for which Leave repeats a refused request, if the caller has set no deadline. While
+// other members leave, a healthy voter can look failed for a moment. The limit lets an operator see a lasting cause quickly.
+const refusalTimeouts = 3
+
+// othersSeemToWork reports whether this member is connected to a majority of the other voters.
+func (n *Node) othersSeemToWork() bool {
+	c := n.CountVoters()
+	others := c.All
+	if c.HasVote {
+		others--
+	}
+	return c.Connected > others/2
 }

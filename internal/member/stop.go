@@ -4,16 +4,32 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/kv"
 )
+
+// ErrMajorityLost means that this member has stopped, although the running members need its vote.
+var ErrMajorityLost = kv.Errorf(kv.FailedPrecondition,
+	"this member has stopped, and the remaining members have no majority without it; keep its data directory")
+
+// Stop calls Close, and also reports whether the stop has harmed the cluster.
+func (n *Node) Stop() error {
+	err := n.Close()
+	return errors.Join(err, n.closing.leaveErr, n.closing.majorityErr)
+}
 
 // Close stops the member and releases its resources. It first tries to let a learner replace this member as a voter, and to transfer the
 // leadership. Further calls return the result of the first call.
 func (n *Node) Close() error {
 	n.closing.once.Do(func() {
 		if n.stopLoops != nil {
+			n.closing.leaveErr = n.leaveOnClose()
 			n.prepareStop()
 			n.stopLoops()
 			<-n.done
@@ -39,7 +55,11 @@ func (n *Node) prepareStop() {
 		return
 	}
 	defer n.closing.repair()
-	n.Depart(asCluster(context.Background()), replica.Stopping)
+	hadVote := n.CountVoters().HasVote
+	handover := n.Depart(asCluster(context.Background()), replica.Stopping)
+	if hadVote && n.stopCostsMajority(handover) {
+		n.closing.majorityErr = ErrMajorityLost
+	}
 	s := n.replica.Status()
 	leadsOtherVoters := s.Role == replica.Leader && len(s.Voters) > 1
 	if n.transport == nil || !leadsOtherVoters {
@@ -50,6 +70,52 @@ func (n *Node) prepareStop() {
 	if err := n.replica.TransferLeader(ctx, 0); err != nil {
 		n.log.Info("cannot transfer leadership before this member stops", "error", err)
 	}
+}
+
+// stopCostsMajority reports whether running members will have no majority when this voter stops now.
+func (n *Node) stopCostsMajority(handover membership.Handover) bool {
+	if n.hasEnded() || !n.hasConnectedPeer() {
+		return false
+	}
+	c := n.CountVoters()
+	if !c.HasVote { // a learner has taken the vote, but the old voters are needed until that change is complete
+		return handover.TimedOut
+	}
+	return c.Connected <= c.All/2 || handover.NoMajority
+}
+
+func (n *Node) hasConnectedPeer() bool {
+	return n.transport != nil && slices.ContainsFunc(n.transport.Peers(), func(p transport.PeerStatus) bool { return p.Connected })
+}
+
+func (n *Node) hasEnded() bool {
+	select {
+	case <-n.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// leaveOnClose removes this member from the cluster, if it has the option LeaveOnClose. The last voter stays, because it keeps the data.
+func (n *Node) leaveOnClose() error {
+	if !n.cfg.LeaveOnClose || n.closing.killed.Load() || n.hasEnded() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(asCluster(context.Background()), 3*peercall.Timeout(n.cfg.ElectionTimeout))
+	defer cancel()
+	err := n.Leave(ctx)
+	if err == nil {
+		return nil
+	}
+	if c := n.CountVoters(); c.HasVote && c.All == 1 {
+		// Members that stop at the same time need the last voter to commit and confirm their removal.
+		time.Sleep(peercall.Unit(n.cfg.ElectionTimeout))
+		n.log.Info("this member is the last voter, so it stays in the cluster; its data directory has the data", "dir", n.cfg.Dir)
+		return nil
+	}
+	n.log.Warn("this member stops, but could not leave the cluster", "error", err)
+	return fmt.Errorf("leave the cluster: %w", err)
 }
 
 // storeCommitIndex is the last write of a clean stop. With the stored index, the next start applies all committed changes of

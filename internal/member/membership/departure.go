@@ -17,30 +17,45 @@ type (
 	}
 	departResponse struct {
 		Needed bool `json:"needed"`
+		// NoMajority means that too few voters remain after the announced stops. A leader of version 0.4.0 never sets it.
+		NoMajority bool `json:"no_majority,omitempty"`
 	}
 )
 
+// Handover is the result of [Membership.Depart].
+type Handover struct {
+	// TimedOut means that the leader has not confirmed in time that the cluster can do without this member.
+	TimedOut bool
+	// NoMajority means that the leader counts too few voters for a majority, after all stops that members have announced.
+	NoMajority bool
+}
+
 // Depart announces to the leader that this member is about to stop or to leave. If a learner can replace this member as a
-// voter, Depart waits until the autopilot has made that change. It returns true if the wait has timed out. If the autopilot is
-// off, Depart does nothing.
-func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinished bool) {
+// voter, Depart waits until the autopilot has made that change. If the autopilot is off, Depart does nothing.
+func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result Handover) {
 	h := &ms.host
 	if h.Transport == nil || h.OperatorManaged || !h.Machine.Settings().Autopilot {
-		return false
+		return result
 	}
 	h.Replica.SetDeparture(d)
 	before := h.Replica.Status()
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(h.ElectionTimeout))
 	defer cancel()
 	var pause time.Duration
-	for ms.isNeeded(ctx) {
+	for {
+		response := ms.askLeader(ctx)
+		result.NoMajority = response.NoMajority
+		if !response.Needed {
+			break
+		}
 		pause = backoff.Next(pause, time.Millisecond, h.Heartbeat/2)
 		select {
 		case <-h.Done:
-			return false
+			return result
 		case <-ctx.Done():
 			h.Log.Warn("the leader has not confirmed in time that the cluster can do without this member")
-			return true
+			result.TimedOut = true
+			return result
 		case <-time.After(pause):
 		}
 	}
@@ -52,16 +67,16 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 			h.Log.Warn("this member stops before the others have copied its history")
 		}
 	}
-	return false
+	return result
 }
 
-// isNeeded asks the leader whether this member should keep running for now, instead of stopping or leaving.
-func (ms *Membership) isNeeded(ctx context.Context) bool {
+// askLeader asks the leader whether this member should keep running for now, instead of stopping or leaving.
+func (ms *Membership) askLeader(ctx context.Context) departResponse {
 	s := ms.host.Replica.Status()
 	request := departRequest{Member: ms.host.ID}
 	// Take the number of members from the member list, because the Raft status s omits a voter that is being demoted.
 	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 {
-		return false
+		return departResponse{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, ms.host.Peers.Limit(kv.MemberID(s.Leader)))
 	defer cancel()
@@ -75,23 +90,43 @@ func (ms *Membership) isNeeded(ctx context.Context) bool {
 		// The request to the leader may have failed because of a leadership transfer. Keep this member running if a later request can
 		// succeed, and if there is a learner that could replace this member as a voter.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
-		return canRetry && slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
+		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
+		return departResponse{Needed: canRetry && hasLearner}
 	}
-	return response.Needed
+	return response
 }
 
 // reachesMajority reports whether this member and its connected peers include a majority of the voters. When a whole cluster shuts down,
 // the result is false on the last members, so they do not wait to be replaced before they stop.
 func (ms *Membership) reachesMajority() bool {
+	c := ms.CountVoters()
+	reached := c.Connected
+	if c.HasVote {
+		reached++
+	}
+	return reached > c.All/2
+}
+
+// VoterCount describes the voters of the cluster, as this member sees them.
+type VoterCount struct {
+	All       int  // all voters
+	Connected int  // the other voters to which this member has a connection
+	HasVote   bool // this member is a voter
+}
+
+// CountVoters counts the voters in the current Raft configuration of this member.
+func (ms *Membership) CountVoters() VoterCount {
 	voters := ms.host.Replica.Status().Voters
-	reached := []uint64{uint64(ms.host.ID)}
+	c := VoterCount{All: len(voters), HasVote: slices.Contains(voters, uint64(ms.host.ID))}
+	if ms.host.Transport == nil {
+		return c
+	}
 	for _, p := range ms.host.Transport.Peers() {
-		if p.Connected {
-			reached = append(reached, p.ID)
+		if p.Connected && slices.Contains(voters, p.ID) {
+			c.Connected++
 		}
 	}
-	reachedVoters := slices.DeleteFunc(reached, func(id uint64) bool { return !slices.Contains(voters, id) })
-	return len(reachedVoters) > len(voters)/2
+	return c
 }
 
 // ServeDeparture answers a member that wants to stop or to leave: the response says whether that member should keep running
@@ -105,5 +140,5 @@ func (ms *Membership) ServeDeparture(ctx context.Context, r departRequest) (depa
 	if needed {
 		ms.autopilot.Wake()
 	}
-	return departResponse{Needed: needed}, nil
+	return departResponse{Needed: needed, NoMajority: !v.HasMajority()}, nil
 }

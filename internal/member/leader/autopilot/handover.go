@@ -35,6 +35,18 @@ func (v *View) Needs(id kv.MemberID) bool {
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
+// HasMajority reports whether a majority of the voters can still commit entries when the announced stops have happened. A voter that
+// wants to leave counts, because it keeps running until its removal.
+func (v *View) HasMajority() bool {
+	voters := newCluster(v).voters
+	remaining := 0
+	for _, m := range voters {
+		canCommit := v.inContact(m) && !hasLastingFault(m)
+		remaining += oneIf(canCommit && m.Departure != replica.Stopping)
+	}
+	return remaining >= quorum(len(voters))
+}
+
 // heirs returns the learners that, once they have caught up, can replace the given voter, which wants to stop or leave.
 func (c *cluster) heirs(voter *Member) []*Member {
 	if !departs(voter) {
