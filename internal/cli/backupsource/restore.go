@@ -47,9 +47,16 @@ func (o *Options) Selection() string {
 	return strings.Join(words, " ")
 }
 
-// Restore creates the data directory dir of a cluster whose only member is self.
-func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Member) (restored backup.Restored, err error) {
+// Restore is like [Options.RestoreContext] for a command. A signal ends the process at once.
+func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Member) (backup.Restored, error) {
 	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
+	return o.RestoreContext(context.Background(), std, location, dir, self)
+}
+
+// RestoreContext creates the data directory dir of a cluster whose only member is self.
+func (o *Options) RestoreContext(
+	ctx context.Context, std cmdutil.Streams, location, dir string, self kv.Member,
+) (restored backup.Restored, err error) {
 	if o.bump < 0 || o.bump > 1<<40 {
 		return restored, clierr.Usagef("invalid value %d for --bump-revision: must be 0 to %d", o.bump, int64(1)<<40)
 	}
@@ -63,7 +70,7 @@ func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Mem
 	if !o.changed("bump-revision") {
 		plan.Now = time.Now()
 	}
-	s, err := o.Select(context.Background(), std, "restore", location)
+	s, err := o.Select(ctx, std, "restore", location)
 	if err != nil {
 		return restored, err
 	}

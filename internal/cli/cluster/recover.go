@@ -1,20 +1,16 @@
 package cluster
 
 import (
-	"cmp"
-	"context"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/cli/recovery"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/kv"
@@ -22,7 +18,7 @@ import (
 
 func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	printer := cmdutil.NewPrinter(std)
-	var opts recoverOptions
+	opts := recovery.Options{Secret: os.Getenv(envvar.Secret)}
 	cmd := &cobra.Command{
 		Use: "recover [DIR]", Short: "Form a new cluster from the data directory of one member",
 		Long: "Form a cluster of one member from a data directory. Use this command if the quorum of the\n" +
@@ -44,93 +40,26 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 		Example:     "  concord cluster recover data\n  concord cluster recover data --yes",
 		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir", "secret-file")),
 	}
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "run the recovery")
-	cmd.Flags().BoolVar(&opts.force, "force", false, "with --yes, recover although the old cluster has a leader, or its state is unknown")
-	cmd.Flags().StringVar(&opts.secretFile, "secret-file", "",
+	cmd.Flags().BoolVar(&opts.Confirmed, "yes", false, "run the recovery")
+	cmd.Flags().BoolVar(&opts.Force, "force", false, "with --yes, recover although the old cluster has a leader, or its state is unknown")
+	cmd.Flags().StringVar(&opts.SecretFile, "secret-file", "",
 		"file with the cluster secret, to ask members whose client addresses are unreachable (default: $"+envvar.Secret+")")
-	cmd.Flags().BoolVar(&opts.keepRevision, "keep-revision", false,
+	cmd.Flags().BoolVar(&opts.KeepRevision, "keep-revision", false,
 		"keep the revision and the old revisions of an undamaged directory; revisions and fencing tokens can then repeat")
 	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
-		r, err := recoverCluster(cmd.Context(), dir, opts)
+		result, err := recovery.Run(cmd.Context(), dir, opts)
 		if err != nil && os.Getenv("POD_NAME") != "" {
 			return clierr.WithHint(err, "In a pod of the Helm chart, run 'concord pod recover'.")
 		} else if err != nil {
 			return err
 		}
+		r := recoveryResult{result}
 		return printer.PrintValue(r.json(dir), strings.TrimSuffix(r.text(dir), "\n"))
 	})
 }
 
-type recoverOptions struct {
-	yes, force, keepRevision bool
-	secretFile               string
-}
-
-// recoveryResult describes a data directory for 'concord cluster recover'. The field done is false
-// if the command has only inspected the directory.
-type recoveryResult struct {
-	backup.Salvaged
-	done   bool
-	states []member.PeerState // the state of each member in Salvaged.Others before the recovery
-}
-
-// inState returns the names of the other members that have this state.
-func (r *recoveryResult) inState(state member.PeerState) []string {
-	names := []string{}
-	for i, s := range r.states {
-		if s == state {
-			names = append(names, cmp.Or(r.Others[i].Name, r.Others[i].ID.String()))
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// checkOldCluster returns an error if the old cluster may still accept writes.
-func (r *recoveryResult) checkOldCluster() error {
-	if names := r.inState(member.PeerWithLeader); len(names) > 0 {
-		return clierr.WithHint(
-			kv.Errorf(kv.FailedPrecondition, "the cluster still has a leader, according to %s; nothing was changed", strings.Join(names, ", ")),
-			"No recovery is necessary: start this member as before, or with --rejoin if its data is damaged "+
-				"or if another member was already recovered. "+
-				"To replace the cluster, stop its members first. With --force, the recovered member rejects writes while it reaches that cluster.")
-	}
-	if names := r.inState(member.PeerUnknown); len(names) > 0 {
-		return clierr.WithHint(
-			kv.Errorf(kv.FailedPrecondition, "a process runs at the peer address of %s, and may have a leader; nothing was changed",
-				strings.Join(names, ", ")),
-			"Stop that member, or add --secret-file so that the command can ask it. --force skips this check.")
-	}
-	return nil
-}
-
-func recoverCluster(ctx context.Context, dir string, opts recoverOptions) (r recoveryResult, err error) {
-	if r.Salvaged, err = backup.Inspect(dir); err != nil {
-		return r, err
-	}
-	cluster := member.ClusterConfig{Name: r.Member.ClusterName, SecretFile: opts.secretFile, Secret: os.Getenv(envvar.Secret)}
-	if r.states, err = probeMembers(ctx, cluster, r.Status.Cluster, r.Others); err != nil || !opts.yes {
-		return r, err
-	}
-	if err := ctx.Err(); err != nil {
-		return r, err
-	}
-	if err := r.checkOldCluster(); err != nil && !opts.force {
-		return r, err
-	}
-	r.done = true
-	if len(r.Damage) > 0 {
-		r.Salvaged, err = backup.Salvage(dir)
-		return r, err
-	}
-	now := time.Now()
-	if opts.keepRevision {
-		now = time.Time{}
-	}
-	recovered, err := backup.Recover(dir, now)
-	r.Status = recovered.Status
-	return r, err
-}
+// recoveryResult formats the result of a recovery or of its preview.
+type recoveryResult struct{ recovery.Result }
 
 func (r *recoveryResult) json(dir string) map[string]any {
 	damage, others := []string{}, []string{}
@@ -141,12 +70,12 @@ func (r *recoveryResult) json(dir string) map[string]any {
 		others = append(others, m.Name)
 	}
 	return map[string]any{
-		"data_dir": dir, "done": r.done, "damage": damage, "removed_members": others, "set_aside": r.RenamedTo,
+		"data_dir": dir, "done": r.Done, "damage": damage, "removed_members": others, "set_aside": r.RenamedTo,
 		"member": kv.MemberID(r.Member.ID).String(), "cluster": kv.ClusterID(r.Member.ClusterID).String(),
 		"snapshot": r.Snapshot, "log_last": r.Last, "revision": int64(r.Status.Revision), "keys": r.Status.Keys,
 		"tokens": append([]string{}, r.Tokens...), "users": append([]string{}, r.Users...),
 		"issuers": append([]string{}, r.Issuers...), "rules": append([]string{}, r.Rules...),
-		"members_with_leader": r.inState(member.PeerWithLeader), "members_in_unknown_state": r.inState(member.PeerUnknown),
+		"members_with_leader": r.InState(member.PeerWithLeader), "members_in_unknown_state": r.InState(member.PeerUnknown),
 	}
 }
 
@@ -162,7 +91,7 @@ func (r *recoveryResult) text(dir string) string {
 	for state, text := range []string{
 		member.PeerUnknown: "in an unknown state", member.PeerWithoutLeader: "without a leader", member.PeerWithLeader: "with a leader",
 	} {
-		if names := r.inState(member.PeerState(state)); len(names) > 0 && text != "" {
+		if names := r.InState(member.PeerState(state)); len(names) > 0 && text != "" {
 			fmt.Fprintf(&b, "running    %s, %s\n", strings.Join(names, ", "), text)
 		}
 	}
@@ -183,22 +112,22 @@ func (r *recoveryResult) text(dir string) string {
 			"           Repeat any revocation that may be lost, and revoke the tokens of the lost machines\n", strings.Join(r.Lines(), ", "))
 	}
 	switch {
-	case !r.done && len(r.Damage) > 0 && len(r.Others) > 0:
+	case !r.Done && len(r.Damage) > 0 && len(r.Others) > 0:
 		fmt.Fprintf(&b, "Nothing was changed. If the other members have a quorum, start this member with 'concord serve --rejoin' and its "+
 			"--peers: no data is lost.\nOtherwise, 'concord cluster recover %s --yes' renames the directory and forms a new cluster from the "+
 			"retained data.\n", dir)
-	case !r.done && len(r.Damage) > 0:
+	case !r.Done && len(r.Damage) > 0:
 		fmt.Fprintf(&b, "Nothing was changed. A backup can contain more data: 'concord backup verify FILE' prints its log index.\n"+
 			"'concord cluster recover %s --yes' renames the directory and forms a new cluster from the retained data.\n", dir)
-	case !r.done && len(r.inState(member.PeerWithLeader)) > 0:
+	case !r.Done && len(r.InState(member.PeerWithLeader)) > 0:
 		b.WriteString("Nothing was changed. The cluster still has a leader, so no recovery is necessary.\n")
-	case !r.done && len(r.Others) > 0:
+	case !r.Done && len(r.Others) > 0:
 		fmt.Fprintf(&b, "Nothing was changed. If a quorum of the members can still be started, start them: no data is lost.\n"+
 			"Otherwise, 'concord cluster recover %s --yes' removes the other members.\n", dir)
-	case !r.done && (r.Member.Left || r.Member.DataMismatch):
+	case !r.Done && (r.Member.Left || r.Member.DataMismatch):
 		fmt.Fprintf(&b, "Nothing was changed. This member was removed from its cluster, or its data differed from that of the others.\n"+
 			"'concord cluster recover %s --yes' lets it continue with this data.\n", dir)
-	case !r.done:
+	case !r.Done:
 		fmt.Fprintf(&b, "Nothing was changed, and no recovery is necessary. Start the member %s\n", r.startText(name, dir))
 	case r.RenamedTo != "":
 		fmt.Fprintf(&b, "%s contains the new cluster %v. The old directory is now %s. Start the member %s\n",
