@@ -131,7 +131,8 @@ func TestEmbeddingPage(t *testing.T) {
 	shown := 0
 	for _, block := range strings.Split(string(page), "```go\n")[1:] {
 		code, _, _ := strings.Cut(block, "```")
-		if !strings.Contains(source.String(), lines(code)) {
+		isProgram := shown == 0 // TestGuideProgramRuns builds and runs the first block
+		if !isProgram && !strings.Contains(source.String(), lines(code)) {
 			t.Errorf("docs/guides/embedding.md shows code that is not part of a test; copy it from example_test.go:\n%s", code)
 		}
 		shown++

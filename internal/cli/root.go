@@ -126,5 +126,6 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 func newClusterCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := cluster.NewClusterCommand(std)
 	cmd.AddCommand(serve.NewDiscoverCommand(std), machine.NewInviteCommand(std), history.NewSettingsCommand(std))
+	cmd.AddCommand(auth.NewTokenCommand(std)) // a second name for 'concord token'
 	return cmd
 }

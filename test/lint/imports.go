@@ -69,7 +69,9 @@ var mayImport = map[string]string{
 	// The following packages connect a member with the APIs. CLI commands may use the HTTP API only through package client.
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
 		"internal/member/... internal/registry",
-	"examples":    ". kv server",
+	"examples": ". embedded",
+	"embedded": helpers + ". kv observe internal/cli/backupsource internal/cli/clierr internal/cli/cmdutil internal/cli/recovery " +
+		"internal/cli/settings",
 	"concordtest": ". kv internal/cluster/memnet internal/storage/vfs internal/member/testhooks",
 	"api":         "kv internal/api/httpapi/... internal/api/wire internal/keys/wiring internal/member",
 	"internal/setup": helpers + "kv client internal/setup/... internal/api/wire internal/backup internal/cluster/secret " +

@@ -14,7 +14,7 @@ var (
 	// link matches a Markdown link to a file, a heading, or a heading in a file.
 	link = regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)\s]+))?\)`)
 	// quotedPath matches a path of this repository in Markdown code.
-	quotedPath = regexp.MustCompile("`((?:api|client|cmd|concordtest|deploy|docs|internal|kv|observe|server|test)/[\\w./-]+)`")
+	quotedPath = regexp.MustCompile("`((?:api|client|cmd|concordtest|deploy|docs|embedded|internal|kv|observe|server|test)/[\\w./-]+)`")
 	// quotedTarget matches the command "make TARGET" in Markdown code.
 	quotedTarget = regexp.MustCompile("`make ([a-z][a-z0-9-]*)")
 	// quotedTest matches the name of a test in Markdown code. testFunction matches its declaration.

@@ -31,6 +31,8 @@ type Member struct {
 	Cluster func(*concord.Node) kv.Cluster
 	// Serving is called before the first request is served. The tasks that it returns run until the server stops.
 	Serving func(*concord.Node) []Task
+	// SharesProcess is true if the member runs inside an application. Run then changes no setting of the Go runtime or of OpenTelemetry.
+	SharesProcess bool
 }
 
 // Run opens the member, and serves clients until ctx ends or the member stops. It reports the state to sd,
@@ -39,12 +41,17 @@ func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error)
 	defer closeListeners(m.Server)
 	m.Options = slices.Concat(m.Options, m.Limits.Options())
 	m.Limits.Apply(&m.Server)
+	var memoryLimit int64 // 0 leaves the garbage collector alone
+	if !m.SharesProcess {
+		memoryLimit = m.Limits.memory
+		tracing.LogExportErrors(m.Server.Logger)
+	}
 	flush, err := m.startTraces(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer flush()
-	endLimit := limitHeapForStart(ctx, m.Limits.memory)
+	endLimit := limitHeapForStart(ctx, memoryLimit)
 	node, err := m.open(ctx, sd)
 	endLimit()
 	if err != nil {
@@ -63,7 +70,7 @@ func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error)
 		return nil
 	}
 	adjustHeap := func(ctx context.Context, _ *server.Server) error {
-		AdjustHeapLimit(ctx, m.Limits.memory, func() int64 { return node.Status().MemoryBytes })
+		AdjustHeapLimit(ctx, memoryLimit, func() int64 { return node.Status().MemoryBytes })
 		return nil
 	}
 	err = ServeClients(ctx, node, cluster, m.Server, append(m.Serving(node), watch, adjustHeap)...)

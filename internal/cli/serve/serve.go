@@ -5,7 +5,6 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
@@ -36,14 +35,8 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	s.AddFlags(cmd.Flags())
 	cmd.Flags().StringVar(&config, "config", os.Getenv(envvar.Config), "settings file (CONCORD_CONFIG)")
-	// For most flags, an empty or zero value causes only a warning, because a member must still start with a command line that an earlier
-	// release accepted.
 	flags := cmd.Flags()
-	flags.VisitAll(func(f *pflag.Flag) { flagvalue.OnEmpty(flags, flagvalue.Warn, f.Name) })
-	flagvalue.OnEmpty(flags, flagvalue.Reject, "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient")
-	flagvalue.OnZero(flags, flagvalue.Warn, "bootstrap-expect", "dns-rate", "max-connections", "max-connections-per-address", "max-streams",
-		"max-watches", "metrics-interval", "slow-reader-timeout", "election-timeout", "heartbeat-interval")
-	flagvalue.WritesPath(flags, "data-dir", "backup-to")
+	settings.SetValueRules(flags)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := s.Load(cmd.Flags(), config); err != nil {
 			return err

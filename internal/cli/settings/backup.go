@@ -100,11 +100,16 @@ func (s *backupSettings) schedule(dataDir string) (out kv.BackupSchedule, err er
 	return out, nil
 }
 
+// StoreOptions returns the S3 settings of the member.
+func (s *backupSettings) StoreOptions() destination.Options {
+	return destination.Options{Endpoint: s.Endpoint, Region: s.Region, CAFile: s.CA, CredentialsFile: s.Credentials}
+}
+
 // open returns the store of a destination, with the S3 settings of the member.
 func (s *backupSettings) open(location, dataDir string, checkSpace func(dir string) error) (destination.Store, error) {
-	store, err := destination.Open(location, destination.Options{
-		Endpoint: s.Endpoint, Region: s.Region, CAFile: s.CA, CredentialsFile: s.Credentials, CheckSpace: checkSpace,
-	})
+	options := s.StoreOptions()
+	options.CheckSpace = checkSpace
+	store, err := destination.Open(location, options)
 	dataDir, _ = filepath.Abs(dataDir) // the member reports an error
 	if err == nil && !destination.IsURL(location) && IsInside(store.String(), dataDir) {
 		return nil, fmt.Errorf("%s is in the data directory, and would be lost with it; use another disk", location)

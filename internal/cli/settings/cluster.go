@@ -32,6 +32,7 @@ type Cluster struct {
 	NoMulticast bool     `set:"no-multicast" usage:"discover members only with --join, --join-dns and --join-file"`
 	JoinOnly    bool     `set:"join-only" usage:"never form a cluster; without data, wait until a member of the existing cluster responds"`
 
+	LeaveOnStop      bool `set:"leave-on-stop" usage:"leave the cluster at a clean stop, and join again at the next start, so that the cluster can shrink to one member; the last voter stays and keeps the data"`
 	WaitAfterRemoval bool `set:"wait-after-removal" usage:"do not exit when this member is removed from the cluster; use this flag if the process is restarted automatically, because a restarted member joins again"`
 
 	// If findMember is true, the process selects its data directory automatically. If findPorts is
@@ -40,6 +41,7 @@ type Cluster struct {
 	listener              net.Listener // for other members; set by findPorts
 	secretExposed         error        // set if other users can read SecretFile
 	secretPending         bool         // the setup of the machine will create the secret
+	secretInCode          bool         // an embedding program has set Secret, so it is not in the process list
 }
 
 // check validates the settings, and sets the defaults that depend on other settings.
@@ -48,7 +50,7 @@ func (c *Cluster) check(s *Member) error {
 		for flag, isSet := range map[string]bool{
 			"--bootstrap-expect": c.Expect != 0, "--join": len(c.Join) > 0, "--join-dns": len(c.JoinDNS) > 0, "--join-file": c.JoinFile != "",
 			"--gossip-addr": c.GossipAddr != "", "--peer-advertise": len(c.Advertise) > 0, "--no-multicast": c.NoMulticast,
-			"--wait-after-removal": c.WaitAfterRemoval, "--join-only": c.JoinOnly,
+			"--wait-after-removal": c.WaitAfterRemoval, "--join-only": c.JoinOnly, "--leave-on-stop": c.LeaveOnStop,
 		} {
 			if isSet {
 				return clierr.Usagef("%s requires --cluster", flag)
@@ -81,7 +83,8 @@ func (c *Cluster) check(s *Member) error {
 		}
 	}
 	c.findMember = s.Name == "" && s.DataDir == ""
-	c.findPorts = c.findMember && s.Env == "dev" && s.ClientAddr == "" && s.Peers.Addr == ""
+	hasDefaultPorts := s.Env == "dev" && s.ClientAddr == "" && s.Peers.Addr == ""
+	c.findPorts = hasDefaultPorts && (c.findMember || s.embedded)
 	s.Peers.Addr = cmp.Or(s.Peers.Addr, DefaultPeerAddr)
 	return nil
 }
@@ -96,10 +99,11 @@ func CheckClusterName(name string) error {
 
 // ReadSecret sets Secret to the content of SecretFile, if there is one. env is the value of --env.
 func (c *Cluster) ReadSecret(env string) error {
+	isHidden := c.secretInCode || os.Getenv(envvar.Secret) == c.Secret
 	switch {
 	case c.SecretFile != "" && c.Secret != "":
 		return clierr.Usagef("--secret (or CONCORD_SECRET) and --secret-file cannot be combined")
-	case c.Secret != "" && env == "prod" && os.Getenv(envvar.Secret) != c.Secret:
+	case c.Secret != "" && env == "prod" && !isHidden:
 		return clierr.Usagef("--secret cannot be used with --env prod, because other users can see it in the process list: " +
 			"use --secret-file or CONCORD_SECRET")
 	case c.SecretFile == "":
@@ -143,6 +147,9 @@ func (s *Member) ClusterOptions() []concord.Option {
 	}
 	if c.JoinOnly {
 		clusterOpts = append(clusterOpts, concord.JoinOnly())
+	}
+	if c.LeaveOnStop {
+		opts = append(opts, concord.LeaveOnClose())
 	}
 	if c.listener != nil {
 		opts = append(opts, concord.PeerListener(c.listener))

@@ -23,7 +23,7 @@ import (
 // has changed, or if another cluster now uses the ports of the member.
 func (s *Member) findMember(log *slog.Logger) error {
 	if !s.Cluster.findMember {
-		return nil
+		return s.findPortsOfNamedMember()
 	}
 	host, err := HostName()
 	if err != nil {
@@ -109,14 +109,35 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 		}
 	}
 	for _, c := range choices {
-		err := s.listenLocal(2380+c.port*localPortStep, 2379+c.port*localPortStep)
+		err := s.listenLocal(c.port)
 		if !errors.Is(err, syscall.EADDRINUSE) {
 			s.Name, s.DataDir = c.Name, c.Dir
 			return err
 		}
 	}
-	return clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
-		"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
+	return errNoLocalPorts
+}
+
+var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
+	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
+
+// findPortsOfNamedMember listens on a free pair of ports, if the member may choose its ports. Each data directory on this machine has
+// a preferred pair. A new member thus avoids the address of a stopped voter, at which it could not join.
+func (s *Member) findPortsOfNamedMember() error {
+	if !s.Cluster.findPorts {
+		return nil
+	}
+	members, _ := backup.FindMembers(filepath.Dir(s.DataDir), s.Cluster.Name) // without them, the search starts at the first pair
+	preferred := slices.IndexFunc(members, func(m backup.FoundMember) bool { return m.Dir == s.DataDir })
+	if preferred < 0 {
+		preferred = len(members)
+	}
+	for i := range maxLocalMembers {
+		if err := s.listenLocal((preferred + i) % maxLocalMembers); !errors.Is(err, syscall.EADDRINUSE) {
+			return err
+		}
+	}
+	return errNoLocalPorts
 }
 
 // localPort returns the index that determines the client port and the peer port of a member on this
@@ -132,7 +153,9 @@ func localPort(host, name string) int {
 
 // listenLocal opens two listeners: one for other members, and one for clients on the loopback
 // address. If it returns an error, neither listener is open.
-func (s *Member) listenLocal(peerPort, clientPort int) error {
+func (s *Member) listenLocal(pair int) error {
+	peerPort := 2380 + pair*localPortStep
+	clientPort := peerPort - 1
 	peers, err := net.Listen("tcp", fmt.Sprintf(":%d", peerPort))
 	if err != nil {
 		return fmt.Errorf("--peer-addr: %w", err)

@@ -54,6 +54,7 @@ type Member struct {
 	clients   net.Listener // for clients; set by findPorts
 	OnServing func()       // called when the member starts to serve clients; can be nil
 	dataBase  string       // contains the default data directories; empty if --data-dir is set
+	embedded  bool         // the member runs inside the process of an application
 }
 
 type peerSettings struct {
@@ -119,6 +120,17 @@ func (s *Member) AddFlags(flags *pflag.FlagSet) {
 	setSettingsGroup(flags, cmdutil.BackupFlags, &s.Backups)
 	setSettingsGroup(flags, cmdutil.LimitFlags, &s.Requests, &s.Limits)
 	setSettingsGroup(flags, cmdutil.TelemetryFlags, &s.Log, &s.Metrics, &s.Traces)
+}
+
+// SetValueRules defines how [flagvalue.Check] treats empty values, zeros and paths in the flags of [Member.AddFlags].
+func SetValueRules(flags *pflag.FlagSet) {
+	// For most flags, an empty or zero value causes only a warning, because a member must still start with a command line that an earlier
+	// release accepted.
+	flags.VisitAll(func(f *pflag.Flag) { flagvalue.OnEmpty(flags, flagvalue.Warn, f.Name) })
+	flagvalue.OnEmpty(flags, flagvalue.Reject, "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient")
+	flagvalue.OnZero(flags, flagvalue.Warn, "bootstrap-expect", "dns-rate", "max-connections", "max-connections-per-address", "max-streams",
+		"max-watches", "metrics-interval", "slow-reader-timeout", "election-timeout", "heartbeat-interval")
+	flagvalue.WritesPath(flags, "data-dir", "backup-to")
 }
 
 // Load reads the settings that the command line does not specify from the environment and from the settings file. path is the path of

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"path/filepath"
@@ -22,27 +23,39 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 	if err := s.Check(); err != nil {
 		return err
 	}
-	if err := s.openKeys(); err != nil {
-		return err
-	}
 	log, level, err := daemon.NewLogger(std, s.Log.Level, s.Log.Format)
 	if err != nil {
 		return err
 	}
-	secure, err := s.TLS.server(log, s.certificateHosts())
-	if err != nil {
+	p := &memberProcess{stderr: std.Err, log: log, level: level, systemd: daemon.NewSystemd()}
+	if err := p.prepare(&s); err != nil {
 		return err
 	}
-	s.logSecurityWarnings(log)
+	p.systemd.Reload = func() error { return s.reload(level) }
+	defer p.systemd.Start(ctx, log)()
+	return p.serve(ctx, s)
+}
+
+// prepare loads the keys and certificates of the member, and warns of unsafe settings.
+func (p *memberProcess) prepare(s *Member) (err error) {
+	if err := s.openKeys(); err != nil {
+		return err
+	}
+	if p.secure, err = s.TLS.server(p.log, s.certificateHosts()); err != nil {
+		return err
+	}
+	s.logSecurityWarnings(p.log)
 	peers, _, _ := net.SplitHostPort(s.Peers.Addr)
 	for _, addr := range s.Cluster.Advertise {
 		if host, _, _ := net.SplitHostPort(addr); IsLoopback(host) && !IsLoopback(peers) {
-			log.Warn("members on other machines cannot connect to the address in --peer-advertise", "address", addr)
+			p.log.Warn("members on other machines cannot connect to the address in --peer-advertise", "address", addr)
 		}
 	}
-	p := &memberProcess{std: std, log: log, level: level, secure: secure, systemd: daemon.NewSystemd()}
-	p.systemd.Reload = func() error { return s.reload(level) }
-	defer p.systemd.Start(ctx, log)()
+	return nil
+}
+
+// serve runs the member until ctx ends or the member stops. If the member can continue with a new member ID, serve starts it again.
+func (p *memberProcess) serve(ctx context.Context, s Member) error {
 	for {
 		again, err := p.run(ctx, s)
 		if !again {
@@ -54,18 +67,19 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 		}
 		// concord.Open has already logged ErrRemovedWhileAbsent.
 		if errors.Is(err, concord.ErrRemoved) && !errors.Is(err, concord.ErrRemovedWhileAbsent) {
-			log.Warn("the cluster removed this member while it was stopped; joining as a new member", "error", err)
+			p.log.Warn("the cluster removed this member while it was stopped; joining as a new member", "error", err)
 		}
 	}
 }
 
 // memberProcess contains the state that is kept when a member restarts within this process.
 type memberProcess struct {
-	std     cmdutil.Streams
+	stderr  io.Writer // nil if all output goes to log
 	log     *slog.Logger
 	level   *slog.LevelVar
 	secure  *tls.Config // for clients; nil without TLS
 	systemd *daemon.Systemd
+	app     *application // nil unless the member is embedded
 }
 
 // run runs a member until ctx ends or the member fails. If the result again is true, the caller
@@ -74,6 +88,11 @@ type memberProcess struct {
 func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err error) {
 	if err := s.findMember(p.log); err != nil {
 		return false, err
+	}
+	for _, l := range []net.Listener{s.clients, s.Cluster.listener} {
+		if l != nil {
+			defer l.Close() // for a start that fails before the member owns the listener
+		}
 	}
 	if err := s.checkStrayData(); err != nil {
 		return false, err
@@ -99,21 +118,30 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	}
 	m := daemon.Member{
 		Dir: s.DataDir, Options: append(opts, concord.ClientAddrs(s.Advertise...)), Server: cfg, Limits: s.Limits, Traces: &traces,
+		SharesProcess: s.embedded,
+	}
+	if p.app != nil {
+		m.Options = append(m.Options, p.app.Options...)
 	}
 	opened := false
 	m.Serving = func(node *concord.Node) []daemon.Task {
 		opened = true
 		keysTask := s.attachKeys(node, p)
 		node.Capabilities().ReportSettings(s.equal())
-		s.reportClientAddr(p.std, p.log, node.Name(), clients)
+		s.reportClientAddr(p.stderr, p.log, node.Name(), clients)
 		if s.OnServing != nil {
 			s.OnServing()
 		}
-		return append(s.Metrics.exporter(s.Name, p.log), keysTask, s.authTask(node, p.log), s.Backups.task(node, p.log))
+		startTask := s.authTask(node, p.log)
+		if p.app != nil {
+			startTask = p.app.after(startTask, node)
+		}
+		return append(s.Metrics.exporter(s.Name, p.log), keysTask, startTask, s.Backups.task(node, p.log))
 	}
 	wasReady, err := m.Run(ctx, p.systemd)
 	if !opened {
-		return s.Cluster.findPorts && errors.Is(err, backup.ErrInUse), err
+		canUseOtherDirectory := s.Cluster.findMember && s.Cluster.findPorts
+		return canUseOtherDirectory && errors.Is(err, backup.ErrInUse), err
 	}
 	if errors.Is(err, concord.ErrRemovedWhileAbsent) || errors.Is(err, concord.ErrLostEntries) {
 		return true, err
@@ -139,14 +167,14 @@ func (s *Member) serverConfig(p *memberProcess) (cfg server.Config, err error) {
 	return cfg, nil
 }
 
-// reportClientAddr prints the client address, or logs it if the log format is json.
-func (s *Member) reportClientAddr(std cmdutil.Streams, log *slog.Logger, name string, addr net.Addr) {
+// reportClientAddr prints the client address. It logs the address instead if stderr is nil or the log format is json.
+func (s *Member) reportClientAddr(stderr io.Writer, log *slog.Logger, name string, addr net.Addr) {
 	if dir, err := filepath.Abs(s.DataDir); err == nil {
 		s.DataDir = dir // the default depends on the current directory
 	}
-	if s.Log.Format == "json" {
+	if stderr == nil || s.Log.Format == "json" {
 		log.Info("serving clients", "name", name, "address", addr.String(), "dir", s.DataDir)
 		return
 	}
-	fmt.Fprintf(std.Err, "member %s serves clients at %s, data directory %s\n", name, addr, s.DataDir)
+	fmt.Fprintf(stderr, "member %s serves clients at %s, data directory %s\n", name, addr, s.DataDir)
 }

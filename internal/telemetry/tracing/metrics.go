@@ -39,7 +39,6 @@ func SendMetrics(ctx context.Context, cfg Config, interval time.Duration, source
 	if err != nil {
 		return nil, err
 	}
-	cfg.setErrorHandler()
 	producer := &gathererProducer{source, cfg.Version, time.Now()}
 	reader := metric.NewPeriodicReader(exporter, metric.WithInterval(interval), metric.WithProducer(producer))
 	return &MetricExporter{metric.NewMeterProvider(metric.WithReader(reader), metric.WithResource(attributes))}, nil

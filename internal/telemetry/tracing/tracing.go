@@ -153,7 +153,6 @@ func New(ctx context.Context, cfg Config) (*Tracer, error) {
 		cfg.logger().Warn("ignoring invalid OTEL_SDK_DISABLED: must be true or false", "value", off)
 	}
 	rules := cfg.sampling()
-	cfg.setErrorHandler()
 	// The SDK samples all spans, because shouldSample has already selected the requests.
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(attributes),
 		sdktrace.WithSampler(sdktrace.AlwaysSample()))
@@ -177,9 +176,8 @@ func (c Config) resource(ctx context.Context) (*resource.Resource, error) {
 	return attributes, err
 }
 
-// setErrorHandler logs export errors to c.Logger.
-func (c Config) setErrorHandler() {
-	log := c.logger()
+// LogExportErrors sends the errors of all OpenTelemetry exporters in this process to log.
+func LogExportErrors(log *slog.Logger) {
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("failed to export traces or metrics", "error", err) }))
 }
 

@@ -10,17 +10,17 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestReadmeProgramRuns builds the Go program in README.md and runs it twice. The second
+// TestGuideProgramRuns builds the first Go program of the guide and runs it twice. The second
 // run must find the data of the first.
-func TestReadmeProgramRuns(t *testing.T) {
+func TestGuideProgramRuns(t *testing.T) {
 	need.Long(t)
-	readme, err := os.ReadFile("README.md")
+	guide, err := os.ReadFile("docs/guides/embedding.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	program := regexp.MustCompile("(?s)```go\n(.*?)```").FindSubmatch(readme)
+	program := regexp.MustCompile("(?s)```go\n(.*?)```").FindSubmatch(guide)
 	if program == nil {
-		t.Fatal("README.md contains no Go program")
+		t.Fatal("the guide contains no Go program")
 	}
 	dir := t.TempDir()
 	source, binary := filepath.Join(dir, "main.go"), filepath.Join(dir, "program")

@@ -1,0 +1,90 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/observe"
+)
+
+// Run runs a member, and calls work when the member is ready. That needs a majority of the voters. The member stops when work returns.
+// If work is nil, the member runs until ctx ends.
+//
+// The context of work ends with ctx. work must then return; until it does, it can use db with another context. It must not close db.
+//
+// The context of work also ends when the member fails, and Run then ignores the result of work. After some failures, the member repairs
+// itself by joining the cluster again. Run then calls work again with a new db, so create locks, watches and bindings inside work.
+//
+// Run returns the errors of work and of the member. The end of ctx is no error, and neither is 'concord cluster leave'. If the other
+// copies have no majority without this one, the error matches [concord.ErrMajorityLost].
+func Run(ctx context.Context, work func(ctx context.Context, db *concord.Node) error, opts ...Option) error {
+	c := newConfig(opts)
+	s, err := settings.ForProgram(c.values)
+	if err != nil {
+		return explain(err)
+	}
+	c.program.Main = work
+	if work == nil {
+		c.program.Main = waitForStop
+	}
+	return explain(settings.ServeProgram(ctx, s, c.program))
+}
+
+func waitForStop(ctx context.Context, _ *concord.Node) error {
+	<-ctx.Done()
+	return nil
+}
+
+// explain gives an error about a setting the code InvalidArgument, and says how a program without flags can correct it.
+func explain(err error) error {
+	if !clierr.IsUsage(err) {
+		return err
+	}
+	hint := cmp.Or(clierr.UsageHint(err), "A setting such as --secret-file is the environment variable CONCORD_SECRET_FILE.")
+	return &kv.Error{Code: kv.InvalidArgument, Message: fmt.Sprintf("%v. %s", err, hint), Err: err}
+}
+
+// Option configures a member. It takes precedence over the environment.
+type Option func(*config)
+
+type config struct {
+	values  map[string]string // by the name of the setting
+	program settings.Program
+}
+
+func newConfig(opts []Option) config {
+	c := config{values: map[string]string{}}
+	for _, opt := range opts {
+		opt(&c)
+	}
+	return c
+}
+
+// Set sets any flag of 'concord serve', for example Set("env", "prod"), Set("no-console", "true") or Set("join", "a:2380,b:2380").
+// An unknown name or an empty value is an error. If two options set the same name, the last one counts.
+func Set(name, value string) Option { return func(c *config) { c.values[name] = value } }
+
+// Cluster sets the name of the cluster. Copies with the same cluster name and the same secret form one cluster. Without a cluster
+// name, the member is a single store.
+func Cluster(name string) Option { return Set("cluster", name) }
+
+// Name sets the name of this member. Each copy of the program needs its own name.
+func Name(name string) Option { return Set("name", name) }
+
+// Secret sets the cluster secret; see [concord.Secret].
+func Secret(secret string) Option { return Set("secret", secret) }
+
+// Logger sends the log of the member to l instead of standard error. l then decides the level and the format, so the settings
+// log-level and log-format and the command 'concord log-level' do not apply.
+func Logger(l *slog.Logger) Option { return func(c *config) { c.program.Logger = l } }
+
+// Observe registers functions for the events of the member; see [concord.Observe].
+func Observe(o observe.Observer) Option {
+	return func(c *config) { c.program.Options = append(c.program.Options, concord.Observe(o)) }
+}

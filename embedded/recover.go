@@ -1,0 +1,62 @@
+package embedded
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/cli/recovery"
+	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Recovery describes what [Recover] keeps.
+type Recovery struct {
+	// Dir is the data directory of the member.
+	Dir string
+	// Status contains the number of keys and the revision.
+	Status kv.Status
+	// LastIndex is the index of the last log entry that is kept.
+	LastIndex kv.Index
+	// Removed lists the other members of the old cluster.
+	Removed []kv.Member
+	// Credentials lists the tokens, users and rules that remain valid. Repeat any revocation that may be lost.
+	Credentials []string
+	// Damage lists the damage in the directory. The data in the damaged part is lost.
+	Damage []error
+	// DamagedDir is the directory to which Recover has moved the damaged data, or "".
+	DamagedDir string
+}
+
+// Recover turns a stopped member into a cluster of one, as 'concord cluster recover --yes' does. Use it when the data of a majority is
+// lost for good. Pass the options of [Run], which determine the data directory. Afterwards, run this copy, and then run the others with
+// empty directories.
+//
+// Acknowledged writes that only the other members had are lost, so call Recover only at the request of an operator. It refuses if it
+// finds a member that may still have a leader. It cannot tell a lost member from an unreachable one.
+func Recover(ctx context.Context, opts ...Option) (Recovery, error) {
+	return runRecovery(ctx, recovery.Options{Confirmed: true}, opts)
+}
+
+// PreviewRecovery returns what [Recover] would keep, and changes no data.
+func PreviewRecovery(ctx context.Context, opts ...Option) (Recovery, error) {
+	return runRecovery(ctx, recovery.Options{}, opts)
+}
+
+func runRecovery(ctx context.Context, how recovery.Options, opts []Option) (Recovery, error) {
+	s, err := settings.ForProgram(newConfig(opts).values)
+	if err != nil {
+		return Recovery{}, explain(err)
+	}
+	_, dir, err := s.Locate()
+	if err != nil {
+		return Recovery{}, explain(err)
+	}
+	how.Secret = s.Cluster.Secret
+	r, err := recovery.Run(ctx, dir, how)
+	if err != nil {
+		return Recovery{}, err
+	}
+	return Recovery{
+		Dir: dir, Status: r.Status, LastIndex: kv.Index(r.Last), Removed: r.Others, Credentials: r.Lines(),
+		Damage: r.Damage, DamagedDir: r.RenamedTo,
+	}, nil
+}

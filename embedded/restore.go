@@ -1,0 +1,81 @@
+package embedded
+
+import (
+	"context"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/backupsource"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Backup selects the state that [Restore] restores. Only Location is required.
+type Backup struct {
+	// Location is a backup file, or the directory or s3:// URL of scheduled backups.
+	Location string
+	// IdentityFile contains the private key for encrypted backups.
+	IdentityFile string
+	// At selects the state of scheduled backups at this time, rounded down to a second. The zero value selects the newest state.
+	At time.Time
+	// NewestAccess takes only the data from the time At. Tokens, users and roles then come from the newest state.
+	NewestAccess bool
+	// ClusterID selects a cluster, if Location has the scheduled backups of several. 'concord backup ls' prints the IDs.
+	ClusterID string
+}
+
+// args returns the equivalent flags of 'concord backup restore'.
+func (b Backup) args() (args []string) {
+	if b.IdentityFile != "" {
+		args = append(args, "--identity", b.IdentityFile)
+	}
+	if !b.At.IsZero() {
+		args = append(args, "--at", b.At.Format(time.RFC3339))
+	}
+	if b.NewestAccess {
+		args = append(args, "--newest-access")
+	}
+	if b.ClusterID != "" {
+		args = append(args, "--cluster-id", b.ClusterID)
+	}
+	return args
+}
+
+// Restored is the result of [Restore].
+type Restored struct {
+	// Dir is the new data directory.
+	Dir string
+	// Status contains the number of keys and the revision of the new cluster.
+	Status kv.Status
+	// Report is a text for the operator. It has warnings about the backups, and says which credentials are valid.
+	Report string
+}
+
+// Restore creates the data directory of a new cluster from a backup, as 'concord backup restore' does. Pass the options of [Run]; they
+// determine the name of the member and its directory. The directory must be empty or missing. Package concord can also open it.
+//
+// Stop all copies of the old cluster first, and restore only one copy. Run that copy, and then run the others with empty directories.
+func Restore(ctx context.Context, from Backup, opts ...Option) (Restored, error) {
+	s, err := settings.ForProgram(newConfig(opts).values)
+	if err != nil {
+		return Restored{}, explain(err)
+	}
+	name, dir, err := s.Locate()
+	if err != nil {
+		return Restored{}, explain(err)
+	}
+	source := backupsource.Options{Settings: s.Backups.StoreOptions()}
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	source.AddRestoreFlags(flags)
+	if err := flags.Parse(from.args()); err != nil {
+		return Restored{}, err
+	}
+	var report strings.Builder
+	std := cmdutil.Streams{In: os.Stdin, Out: &report, Err: &report}
+	restored, err := source.RestoreContext(ctx, std, from.Location, dir, kv.Member{Name: name})
+	return Restored{Dir: dir, Status: restored.Status, Report: report.String()}, explain(err)
+}

@@ -1,0 +1,97 @@
+package settings
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/server"
+)
+
+// Program describes an application that embeds a member. Package embedded documents its behaviour.
+type Program struct {
+	Main    func(context.Context, *concord.Node) error
+	Logger  *slog.Logger // nil means standard error
+	Options []concord.Option
+}
+
+// ServeProgram is like [Serve] for a member inside an application. It handles no signals, and sends nothing to systemd. The settings
+// must come from [ForProgram].
+func ServeProgram(ctx context.Context, s Member, program Program) (err error) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	app := &application{Program: program, stop: stop}
+	p := &memberProcess{log: program.Logger, systemd: new(daemon.Systemd), app: app}
+	if p.log == nil {
+		stderr := daemon.NewLogWriter(os.Stderr)
+		defer stderr.Wait(time.Second)
+		p.stderr = stderr
+		if p.log, p.level, err = daemon.NewLogger(cmdutil.Streams{Err: stderr}, s.Log.Level, s.Log.Format); err != nil {
+			return err
+		}
+	}
+	if err := p.prepare(&s); err != nil {
+		return err
+	}
+	err = p.serve(ctx, s)
+	if err == nil && app.node != nil {
+		err = app.node.Stop() // the node is closed already; this returns the effect on the cluster
+	}
+	return errors.Join(app.err, err)
+}
+
+// application calls the main function of a Program, once for each start of the member.
+type application struct {
+	Program
+	stop func()        // stops the member for good
+	node *concord.Node // of the latest start
+	err  error         // the result of Main
+}
+
+// after returns a task that first runs enableAuth, and then Main. If Main ran first, it could create a user or a token, and
+// authentication could then not be enabled automatically.
+func (a *application) after(enableAuth daemon.Task, node *concord.Node) daemon.Task {
+	a.node = node
+	a.err = nil
+	return func(ctx context.Context, srv *server.Server) error {
+		if err := enableAuth(ctx, srv); err != nil {
+			return err
+		}
+		for node.Ready(ctx) != nil { // an operator can end a quarantine or a conflict
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-time.After(time.Second):
+			}
+		}
+		a.run(ctx, node)
+		return nil
+	}
+}
+
+// run calls Main, and stops the member when Main returns. If the member has failed first, the failure decides what happens next.
+func (a *application) run(ctx context.Context, node *concord.Node) {
+	err := a.Main(ctx, node)
+	if hasEnded(ctx, node) {
+		return
+	}
+	onlyReportsStop := ctx.Err() != nil && errors.Is(err, ctx.Err())
+	if !onlyReportsStop {
+		a.err = err
+	}
+	a.stop()
+}
+
+// hasEnded reports whether the member has ended, or is ending. Calls on a failed member return errors before its channel Done is closed.
+func hasEnded(ctx context.Context, node *concord.Node) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	err := node.Responds(ctx)
+	isOnlySlow := errors.Is(err, context.DeadlineExceeded)
+	return err != nil && !isOnlySlow
+}
