@@ -15,6 +15,12 @@ var clusterAuthor = kv.Author{Interface: kv.InterfaceCluster}
 
 func asCluster(ctx context.Context) context.Context { return kv.WithAuthor(ctx, clusterAuthor) }
 
+// isCluster reports whether ctx belongs to a change that a member makes on its own.
+func isCluster(ctx context.Context) bool {
+	author := kv.AuthorOf(ctx)
+	return author != nil && author.Interface == kv.InterfaceCluster
+}
+
 // leader gives background loops, such as compaction, access to the replica. These loops act only while
 // this member is the leader.
 type leader struct{ *Node }

@@ -16,6 +16,13 @@ import (
 const leaseBytes = 256
 
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
+	// A member at its memory limit still grants a lease from its reserved memory if the caller has chosen the lease ID. Most clients
+	// do not choose the ID, but a queue worker does. It needs a lease to finish jobs and thereby free memory; see [Node.jobMemory].
+	return n.grant(ctx, g, func(size int64) bool { return g.ID != 0 && n.memory.Borrow(size) })
+}
+
+// grant grants a lease. At the memory limit, the callback acceptsWhenFull decides whether the lease may use size bytes.
+func (n *Node) grant(ctx context.Context, g kv.Grant, acceptsWhenFull func(size int64) bool) (kv.LeaseResult, error) {
 	if err := n.cfg.Limits.CheckGrant(&g); err != nil {
 		return kv.LeaseResult{}, err
 	}
@@ -25,11 +32,7 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	random := g.ID == 0
 	err := n.admit(leaseBytes, func() error {
 		err := n.memory.Admit(ctx, leaseBytes)
-		// A member at its memory limit still grants a lease from its reserved memory if the caller has chosen the lease ID.
-		// Most clients do not choose the ID, but two important callers do. A queue worker needs a lease to finish jobs and
-		// thereby free memory; see [Node.jobMemory]. A member needs a lease to run health checks.
-		mayBorrow := errors.Is(err, kv.ErrNoMemory) && !random
-		if mayBorrow && n.memory.Borrow(leaseBytes) {
+		if errors.Is(err, kv.ErrNoMemory) && acceptsWhenFull(leaseBytes) {
 			return nil
 		}
 		return err

@@ -76,3 +76,8 @@ func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel(
 func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return h.Node.Txn(asCluster(ctx), t)
 }
+
+// Grant grants the one lease with which this member runs health checks. It also works at the memory limit.
+func (h RegistryHost) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
+	return h.grant(ctx, g, h.memory.FitsState)
+}

@@ -19,7 +19,7 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	if prefix == "" {
 		return check, nil
 	}
-	if a := kv.AuthorOf(ctx); a != nil && a.Interface == kv.InterfaceCluster {
+	if isCluster(ctx) {
 		check.Allowance = machine.AnySize
 		return check, nil
 	}

@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/replica"
@@ -29,23 +30,53 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 			return nil
 		}
 		err := n.memory.Admit(ctx, size)
-		if errors.Is(err, kv.ErrNoMemory) && n.borrowFor(t, size) {
+		if errors.Is(err, kv.ErrNoMemory) && n.acceptsWhenFull(ctx, t, size) {
 			return nil
 		}
 		return err
 	})
 }
 
-// borrowFor reports whether a member that has reached its memory limit accepts the transaction t nevertheless, using its
-// reserved memory. Two kinds of transactions may use that memory. Queue workers need it to empty a queue. Health checks and
-// maintenance mode need it to mark a service instance as down, because a dead instance would otherwise remain in service.
-func (n *Node) borrowFor(t *kv.Txn, size int64) bool {
+// acceptsWhenFull reports whether a member that has reached its memory limit accepts the transaction t nevertheless. Queue workers must
+// write in order to empty a queue. Health checks and maintenance must write, because a dead instance would otherwise remain in service.
+func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool {
 	needed, isJob := n.jobMemory(t, size)
 	if isJob && n.memory.Borrow(needed) {
 		return true
 	}
 	puts := servicekey.ProtectivePuts(t)
-	return puts > 0 && n.memory.Borrow(size+int64(puts)*keyOverhead)
+	if len(puts) == 0 {
+		return false
+	}
+	needed = size + int64(len(puts))*keyOverhead
+	if n.memory.Borrow(needed) {
+		return true
+	}
+	if n.authorizeTxn(ctx, t) != nil { // otherwise, the error would tell any caller whether an instance exists
+		return false
+	}
+	unbounded := slices.ContainsFunc(puts, func(put kv.Op) bool { return !n.isBoundedByInstances(ctx, &put) })
+	return !unbounded && n.memory.FitsState(needed)
+}
+
+// maxMaintenanceBytes is enough for a value with the reasons of both a maintenance and a failed health check.
+const maxMaintenanceBytes = 2 << 10
+
+// isBoundedByInstances reports whether put writes one of the few small keys that exist per service instance or per member. The total size
+// of these keys is bounded, because a member at its memory limit registers no further instances.
+func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
+	kind, ref := servicekey.Parse(string(put.Key))
+	if isCluster(ctx) {
+		return kind != servicekey.Retained // the copies of a mass failure can double the size of all instances
+	}
+	isMaintenance := kind == servicekey.Maintenance || kind == servicekey.Health
+	isSmall := len(put.Value) <= maxMaintenanceBytes && !put.IgnoreValue
+	if !isMaintenance || !isSmall {
+		return false
+	}
+	_, isRegistered := n.machine.Get(ref.InstanceKey())
+	_, isRetained := n.machine.Get(ref.RetainedKey())
+	return isRegistered || isRetained
 }
 
 // admit returns an error if there is not enough free memory for a write that adds size bytes. The callback reserve requests

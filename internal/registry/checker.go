@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"math"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -99,8 +98,7 @@ func (c *checker) run(ctx context.Context) {
 // runWithLease grants a lease and runs this member's health checks. It returns when no health check
 // exists, the lease is lost, or ctx ends.
 func (c *checker) runWithLease(ctx context.Context) error {
-	id := kv.LeaseID(1 + rand.Int64N(math.MaxInt64)) // at the memory limit, a member grants only leases with a chosen ID
-	lease, err := c.member.Grant(ctx, kv.Grant{ID: id, TTL: checkerTTL})
+	lease, err := c.member.Grant(ctx, kv.Grant{TTL: checkerTTL})
 	if err != nil {
 		return err
 	}

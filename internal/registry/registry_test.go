@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -346,12 +347,19 @@ func TestChecksAndMaintenanceAtMemoryLimit(t *testing.T) {
 	e := startEndpoint(t)
 	put(t, s, e.instance, 0)
 	eventually(t, "[up]", states(t, s))
-	for i, size := 0, 256<<10; size > 0; i++ {
-		if _, err := kv.Put(t.Context(), s, fmt.Sprint("data/", i), make([]byte, size)); errors.Is(err, kv.ErrNoMemory) {
-			size /= 64
-		} else {
-			must(t, err)
-		}
+	heap := make([]byte, 96<<20) // also uses up the memory that a full member reserves for small writes
+	defer runtime.KeepAlive(heap)
+	isRejected := func(key []byte, size int) bool {
+		_, err := kv.Put(t.Context(), s, key, make([]byte, size))
+		return errors.Is(err, kv.ErrNoMemory)
+	}
+	registered, unknown := servicekey.Ref{Service: "web", ID: "a"}, servicekey.Ref{Service: "db", ID: "b"}
+	eventually(t, "true", func() string {
+		runtime.GC()
+		return fmt.Sprint(isRejected(unknown.MaintenanceKey(), 1))
+	})
+	if !isRejected(registered.VoteKey("other"), 1) || !isRejected(registered.MaintenanceKey(), 8<<10) {
+		t.Error("a client has stored a vote or a large value in a full member, want ErrNoMemory")
 	}
 	_, err = kv.DeleteRange(t.Context(), s, kv.Op{Key: []byte(servicekey.Checkers), End: kv.Prefix([]byte(servicekey.Checkers))})
 	must(t, err) // the member needs a new lease

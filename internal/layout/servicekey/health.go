@@ -128,30 +128,28 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 // instance of 8 KiB together with the reason and the output of its crash.
 const maxProtective = 16 << 10
 
-// ProtectivePuts returns the number of puts in t if all of them only record the state of service instances, and otherwise 0. A store that
+// ProtectivePuts returns the puts in t if all of them only record the state of service instances, and otherwise nil. A store that
 // is out of space still accepts such puts, because clients would otherwise keep sending requests to failed instances.
-func ProtectivePuts(t *kv.Txn) int {
-	puts, protective := countPuts(t)
-	if protective < puts {
-		return 0
+func ProtectivePuts(t *kv.Txn) []kv.Op {
+	puts := appendPuts(nil, t)
+	for _, put := range puts {
+		kind, _ := Parse(string(put.Key))
+		recordsState := kind != Other && kind != Instance && kind != Check
+		if !recordsState || len(put.Value) > maxProtective {
+			return nil
+		}
 	}
 	return puts
 }
 
-func countPuts(t *kv.Txn) (puts, protective int) {
+func appendPuts(puts []kv.Op, t *kv.Txn) []kv.Op {
 	for _, op := range slices.Concat(t.Success, t.Failure) {
 		switch op.Kind {
 		case kv.OpTxn:
-			nested, nestedProtective := countPuts(op.Txn)
-			puts, protective = puts+nested, protective+nestedProtective
+			puts = appendPuts(puts, op.Txn)
 		case kv.OpPut:
-			puts++
-			kind, _ := Parse(string(op.Key))
-			recordsState := kind != Other && kind != Instance && kind != Check
-			if recordsState && len(op.Value) <= maxProtective {
-				protective++
-			}
+			puts = append(puts, op)
 		}
 	}
-	return puts, protective
+	return puts
 }

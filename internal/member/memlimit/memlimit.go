@@ -378,12 +378,19 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.limit > 0 && m.used+m.borrowed+size >= m.limit-m.limit/reserveShare/2 {
+	if m.limit > 0 && m.used+m.borrowed+size >= m.ceiling() {
 		return false
 	}
 	m.borrowed += size
 	return true
 }
+
+// FitsState is like [Monitor.Borrow], but counts only the replicated state, so that a growing heap cannot block the write. Use it only
+// for a bounded set of small keys. The check is still needed for those, because their old revisions grow if compaction is off.
+func (m *Monitor) FitsState(size int64) bool { return m.limit == 0 || m.state()+size < m.ceiling() }
+
+// ceiling returns the memory use, in bytes, at which half of the reserved memory is used.
+func (m *Monitor) ceiling() int64 { return m.limit - m.limit/reserveShare/2 }
 
 func outOfMemory(format string, args ...any) error {
 	return kv.WithNextStep(kv.Errorf(kv.ResourceExhausted, "%s: %w", fmt.Sprintf(format, args...), kv.ErrNoMemory),

@@ -310,3 +310,14 @@ func TestLateMeasurementLeavesMemoryToBorrow(t *testing.T) {
 		t.Errorf("the data has %d MiB (full: %v), want a full member that can still lend memory", state>>20, full)
 	}
 }
+
+func TestFitsStateIgnoresHeap(t *testing.T) {
+	for state, want := range map[int64]bool{59 << 20: true, 60 << 20: false} {
+		m := New(Min, func() int64 { return state }, func() int64 { return Min })
+		m.Measure(time.Now())
+		got := m.FitsState(1)
+		if got != want {
+			t.Errorf("FitsState returns %v with a state of %d MiB, want %v", got, state>>20, want)
+		}
+	}
+}
