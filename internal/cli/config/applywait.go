@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
+	"github.com/concord-kv/concord/internal/keys/report"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -38,6 +40,11 @@ const pollReaders = 250 * time.Millisecond
 type seenReader struct {
 	kv.ConfigReader
 	gone bool
+}
+
+func (r *seenReader) label() string {
+	name := strings.TrimSuffix(r.Name+"@"+r.Caller, "@")
+	return fmt.Sprintf("%s (%s)", name, r.Instance)
 }
 
 // newRollout lists the readers, and fails if --undo-if selects none of them.
@@ -121,8 +128,48 @@ func (r *rollout) refresh(ctx context.Context) error {
 // verdicts summarizes which programs have accepted a configuration change, have rejected it, or have not responded yet.
 type verdicts struct {
 	accepted, pending int
-	problems          []string
+	problems, notes   []string
 	undo              bool
+	// used contains the keys with whose values a program has run. overridden contains those that a program replaces with other values.
+	used, overridden map[string]bool
+}
+
+// addRunning records which of the keys in versions a program uses. The program runs with the revision needed, at which the newest of its
+// keys was changed. Overrides of older keys are ignored, because a permanent override would otherwise fail each apply without changes.
+func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revision, needed int64) {
+	overridden := report.Overridden(&reader.ConfigReader)
+	var unused []string
+	usesAny := false
+	for key, revision := range versions { // the order has no effect
+		switch {
+		case !reader.Reads(key):
+		case !overridden[key]:
+			v.used[key] = true
+			usesAny = true
+		case int64(revision) == needed:
+			v.overridden[key] = true
+			unused = append(unused, key)
+		}
+	}
+	if usesAny {
+		v.accepted++
+	}
+	if len(unused) > 0 {
+		slices.Sort(unused)
+		v.notes = append(v.notes, fmt.Sprintf("note: %s overrides %s with a later --prefix", output.OneLine(reader.label()), someOf(unused)))
+	}
+}
+
+// untested returns the sorted keys that a program overrides and no other program uses.
+func (v *verdicts) untested() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(v.overridden)), func(key string) bool { return v.used[key] })
+}
+
+// final reports whether the wait for further reports can end.
+func (v *verdicts) final() bool {
+	proven := v.accepted > 0 && len(v.untested()) == 0
+	decided := v.pending == 0 && (proven || len(v.problems) > 0)
+	return decided || v.undo
 }
 
 // judgePlan determines which of the programs that read the changed keys have accepted or rejected the change. If no key has changed, it
@@ -136,7 +183,8 @@ func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	return r.judge(changed, written)
 }
 
-func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v verdicts) {
+func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) verdicts {
+	v := verdicts{used: map[string]bool{}, overridden: map[string]bool{}}
 	for _, reader := range r.readers {
 		var needed int64
 		for key, revision := range versions { // the order has no effect
@@ -154,7 +202,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 		// The program has accepted the change only if it reports no rejected revision. A program can report both a rejected revision and a
 		// higher accepted one. The accepted revision is then left over from an earlier cluster, and proves nothing.
 		case reader.Revision >= needed && reader.Rejected == 0:
-			v.accepted++
+			v.addRunning(&reader, versions, needed)
 			continue
 		case reader.Ended: // the program has exited because it rejected an earlier change
 			continue
@@ -166,8 +214,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 		default:
 			v.pending++
 		}
-		name := strings.TrimSuffix(reader.Name+"@"+reader.Caller, "@")
-		v.problems = append(v.problems, output.OneLine(fmt.Sprintf("%s (%s) %s", name, reader.Instance, problem)))
+		v.problems = append(v.problems, output.OneLine(reader.label()+" "+problem))
 	}
 	return v
 }
@@ -190,7 +237,7 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
 	v, known := r.judgePlan(p, written), time.Now()
-	for (v.pending > 0 || v.accepted+len(v.problems) == 0) && !v.undo && retry.Sleep(limited, pollReaders) {
+	for !v.final() && retry.Sleep(limited, pollReaders) {
 		if err := r.refresh(limited); err != nil && limited.Err() == nil && !retry.Temporary(err) {
 			return fmt.Errorf("the change remains, but its readers are unknown: %w", err)
 		} else if err == nil {
@@ -201,8 +248,8 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	if age := time.Since(known).Round(time.Second); age > time.Second {
 		fmt.Fprintf(r.env.Err, "warning: the cluster has not responded for %v, so the readers may have accepted the change\n", age)
 	}
-	for _, problem := range v.problems {
-		fmt.Fprintln(r.env.Err, problem)
+	for _, line := range slices.Concat(v.notes, v.problems) {
+		fmt.Fprintln(r.env.Err, line)
 	}
 	total := output.Count(v.accepted+len(v.problems), "reader")
 	switch {
@@ -219,6 +266,9 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 		return fmt.Errorf("a reader has rejected the change, so it was undone at revision %d", revision)
 	case len(v.problems) > 0:
 		return fmt.Errorf("the change remains, but %d of %s accepted it", v.accepted, total)
+	case len(v.untested()) > 0:
+		return clierr.WithHint(fmt.Errorf("the change remains, but no program has run with the value of %s", someOf(v.untested())),
+			"Delete or change the overriding keys, and repeat the command. To change a default that no program uses, omit --wait.")
 	case v.accepted == 0 && len(p.Changes) > 0 && len(r.readers) > 0:
 		return clierr.WithHint(errors.New("the change remains, but no program reads the changed keys"),
 			"Their program may be down. 'concord readers PREFIX' lists the programs that report.")

@@ -214,6 +214,8 @@ type runner struct {
 	// nameless contains the values of --prefix that were themselves stored as keys at the last read. Such a key has an empty name after the
 	// prefix is removed, so it cannot become a variable or a file.
 	nameless []string
+	// overridden contains the keys of the last read whose values a later prefix replaces with other values.
+	overridden []kv.KeyValue
 }
 
 // notePrefixes prints a note for each value of --prefix that is probably a mistake, for example because no key starts with it.

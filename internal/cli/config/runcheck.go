@@ -27,7 +27,7 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	}
 	if err == nil {
 		r.revision, r.mayUseCache = snapshot.Revision(), true
-		r.loop.Record(reload.Result{Keys: snapshot, New: true})
+		r.loop.Record(reload.Result{Keys: snapshot, Overridden: r.overridden, New: true})
 		return nil
 	}
 	return r.loadCached(ctx, err)

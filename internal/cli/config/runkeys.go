@@ -30,6 +30,7 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, snapshot
 // its complete key, including the prefix. It is an error if none of the prefixes has any keys.
 func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]configfile.Entry, error) {
 	var all []configfile.Layer
+	stored := map[string]kv.KeyValue{}
 	r.emptyPrefixes, r.nameless = nil, nil
 	for _, prefix := range r.prefixes {
 		keys, err := s.Prefix(ctx, prefix)
@@ -46,6 +47,7 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 			case name == "":
 				r.nameless = append(r.nameless, prefix)
 			default:
+				stored[string(k.Key)] = k
 				layer.Entries = append(layer.Entries, configfile.Entry{Key: name, Value: k.Value, Source: string(k.Key)})
 			}
 		}
@@ -56,6 +58,7 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 	}
 	r.cluster = s.ClusterID()
 	entries, err := r.merge(all)
+	r.overridden = r.findOverridden(all, entries, stored)
 	if err == nil && len(entries) == 0 {
 		var names []string
 		for _, prefix := range r.prefixes {
@@ -68,6 +71,21 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 		err = &kv.Error{Code: kv.NotFound, Message: message, Err: kv.ErrKeyNotFound}
 	}
 	return entries, err
+}
+
+// findOverridden returns the keys of all layers whose values the program does not receive with the merged entries. A key that is replaced
+// by an equal value does not count. stored contains the key for the Source of each entry.
+func (r *runner) findOverridden(all []configfile.Layer, merged []configfile.Entry, stored map[string]kv.KeyValue) (keys []kv.KeyValue) {
+	received := r.received(merged)
+	for _, layer := range all {
+		for _, e := range layer.Entries {
+			value, exists := received[r.nameOf(e)]
+			if !exists || value != string(e.Value) {
+				keys = append(keys, stored[e.Source])
+			}
+		}
+	}
+	return keys
 }
 
 func namelessText(key string) string {

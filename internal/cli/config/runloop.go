@@ -191,7 +191,7 @@ func (r *runner) update(ctx context.Context) (result reload.Result) {
 	if !same {
 		err = r.runCheck(ctx, entries)
 	} else if r.files == "" || !r.dir.Outdated(r.entries, revision) {
-		return reload.Result{Keys: snapshot}
+		return reload.Result{Keys: snapshot, Overridden: r.overridden}
 	}
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return reject(reasonCheck, err, true)
@@ -209,5 +209,5 @@ func (r *runner) update(ctx context.Context) (result reload.Result) {
 		default: // the program has yet to receive the previous signal
 		}
 	}
-	return reload.Result{Keys: snapshot, New: true, Restart: r.restarts}
+	return reload.Result{Keys: snapshot, Overridden: r.overridden, New: true, Restart: r.restarts}
 }

@@ -19,6 +19,8 @@ import (
 type Result struct {
 	// Keys is nil if they could not be read.
 	Keys *keymirror.Snapshot
+	// Overridden contains the keys whose values the program does not receive, because other keys take precedence.
+	Overridden []kv.KeyValue
 	// Reason says why Keys were rejected, without their values. It is empty if they were accepted.
 	Reason string
 	// Problem is the message for the operator, or "".
@@ -62,6 +64,9 @@ type Loop struct {
 	accepted                        []keymirror.Read
 	revision, unprovenRevision      kv.Revision  // revisions of the last keys that were read, and of unproven
 	cluster                         kv.ClusterID // of these revisions
+	prefixes, keys                  []string     // what the program is reported to read
+	// overridden and unprovenOverridden are the results of [report.MarkOverridden] for the last good values and for those on trial.
+	overridden, unprovenOverridden []string
 }
 
 // Run passes changed keys to the program until a change requires a restart of the program, or ctx ends. If [Loop.Ready] fails, Run returns
@@ -164,8 +169,9 @@ func (l *Loop) Record(r Result) {
 		// read.
 		reads = slices.Concat(reads, l.accepted)
 	}
+	l.prefixes, l.keys = spansOf(reads)
 	l.Reporter.Update(func(state *kv.ConfigReader) {
-		state.Prefixes, state.Keys = spansOf(reads)
+		l.describeReads(state)
 		state.Rejected, state.Reason = 0, r.Reason
 		if r.Reason != "" {
 			state.Rejected = int64(l.revision)
@@ -175,6 +181,7 @@ func (l *Loop) Record(r Result) {
 		return
 	}
 	l.unproven, l.unprovenRevision = r.Keys, l.revision
+	l.unprovenOverridden = report.MarkOverridden(r.Overridden)
 	if r.New {
 		l.Started()
 	} else if !l.Settling() {
@@ -224,7 +231,13 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 // the next change.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
-	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes, state.Keys = spansOf(l.accepted) })
+	l.prefixes, l.keys = spansOf(l.accepted)
+	l.Reporter.Update(l.describeReads)
+}
+
+func (l *Loop) describeReads(state *kv.ConfigReader) {
+	state.Prefixes = l.prefixes
+	state.Keys = slices.Concat(l.keys, l.overridden)
 }
 
 // Started tells the loop that the program has started. The program must now run for the duration [Loop.Settle] before its configuration
@@ -240,7 +253,11 @@ func (l *Loop) Prove() {
 		l.Good(l.unproven)
 	}
 	if l.unproven != nil {
-		l.Reporter.Update(func(state *kv.ConfigReader) { state.Revision = int64(l.unprovenRevision) })
+		l.overridden = l.unprovenOverridden
+		l.Reporter.Update(func(state *kv.ConfigReader) {
+			state.Revision = int64(l.unprovenRevision)
+			l.describeReads(state)
+		})
 	}
 	l.unproven, l.settledAt = nil, time.Time{}
 }
