@@ -196,8 +196,8 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 	return checkRoom(ctx, c, p)
 }
 
-// checkRoom returns an error if the planned changes exceed a limit on the size of a request, or a quota. The client checks this itself,
-// because the dry run on a member (see [rehearse]) checks neither.
+// checkRoom returns an error if the planned changes exceed a limit on the size of a request or a quota, or if the cluster is full. The
+// client checks this itself, because the dry run on a member (see [rehearse]) does not.
 func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	limits, err := c.RequestLimits(ctx)
 	if cannotAsk(err) { // rehearse has already printed a note that no member has checked the change
@@ -218,7 +218,37 @@ func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
 			return fmt.Errorf("the change would fail: %w", err)
 		}
 	}
+	if p.OnlyDeletes() {
+		return nil
+	}
+	status, err := c.ClusterStatus(ctx)
+	if err != nil {
+		return fmt.Errorf("read the status of the cluster: %w", err)
+	}
+	if isFull(&status) {
+		return fmt.Errorf("the change would fail: %w", kv.ErrNoSpace)
+	}
 	return nil
+}
+
+// isFull reports whether the cluster rejects puts: the alarm NOSPACE is active, or it needs a voter that lacks memory or disk space.
+func isFull(s *client.ClusterStatus) bool {
+	for _, alarm := range s.Alarms {
+		if alarm.Type == kv.AlarmNoSpace.String() {
+			return true
+		}
+	}
+	full, withRoom := 0, 0
+	for _, m := range s.Members {
+		switch {
+		case m.Learner || m.Report == nil:
+		case m.Memory.Full || m.Disk.Full:
+			full++
+		default:
+			withRoom++
+		}
+	}
+	return full > 0 && withRoom <= s.Health.Voters/2
 }
 
 func (o *applyOptions) plan(ctx context.Context, s kv.KV, file *configfile.File) (*apply.Plan, error) {

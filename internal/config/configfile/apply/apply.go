@@ -306,9 +306,9 @@ func (p *Plan) Conflict(later *Plan) error {
 	return fmt.Errorf("%s: %w", slices.Min(slices.Collect(maps.Keys(unmatched))), ErrConflict)
 }
 
-// onlyDeletes reports whether the plan only deletes keys. Such a plan still contains one put, which removes the deleted keys from the list
+// OnlyDeletes reports whether the plan only deletes keys. Such a plan still contains one put, which removes the deleted keys from the list
 // of keys that the configuration owns.
-func (p *Plan) onlyDeletes() bool {
+func (p *Plan) OnlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
 	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
 }
@@ -326,7 +326,7 @@ var ErrOutdated = fmt.Errorf("a related key: %w", ErrConflict)
 func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
-	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
+	if errors.Is(err, kv.ErrNoSpace) && p.OnlyDeletes() {
 		// A cluster that is out of space accepts deletions, but rejects the put that updates the list of owned keys, so retry without this
 		// put. The list then still contains the deleted keys, which a later plan ignores.
 		txn.Success = p.ops[:len(p.ops)-1]
