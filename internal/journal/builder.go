@@ -172,7 +172,9 @@ func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omiss
 func (b *builder) dropRecord() {
 	b.closeRecord()
 	b.writeBlock(nil)
-	b.err = errors.Join(b.err, errRecordTooLarge)
+	if b.err == nil {
+		b.err = errRecordTooLarge
+	}
 }
 
 // closeRecord ends the list of changes of a record that will remain incomplete. Readers ignore that record.

@@ -316,6 +316,25 @@ func TestRevisionAboveTheLimitKeepsOlderRecords(t *testing.T) {
 	}
 }
 
+func TestDiskErrorAtLargeRevisionPausesTheJournal(t *testing.T) {
+	c, failing := newCluster(t, 1), false
+	m := c.add(&vfs.Mem{Hook: func(op vfs.Op) error {
+		if failing && op.Kind == vfs.OpSync {
+			return syscall.EIO
+		}
+		return nil
+	}}, nil)
+	m.SetSpace(Space{Limit: 1 << 20, Budget: Unlimited.Budget})
+	c.txn(put("before", "1"))
+	m.Sync()
+	failing = true
+	c.txn(put("large", string(make([]byte, 1<<20))))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.drain()
+	wantEqual(t, "paused", m.failed, true)
+}
+
 func TestShrinkRemovesRecordsUntilTheDiskHasSpace(t *testing.T) {
 	c, r := newCluster(t, 2), rand.New(rand.NewPCG(1, 1))
 	m := c.members[0]

@@ -85,7 +85,7 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	tooLarge := j.appendRecord(batch, e, skipCompression, 0)
 	// A record that exceeds the cluster-wide size limit of the history is stored without its values. A record that exceeds only this
 	// member's own, lower limit is not stored at all, because other members store the complete record.
-	if tooLarge && j.limit() == h.MaxBytes {
+	if tooLarge && !j.failed && j.limit() == h.MaxBytes {
 		j.appendRecord(batch, e, skipCompression, kv.ValueTooLarge)
 	}
 }
@@ -128,17 +128,24 @@ func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompr
 			b.addChange(c.Key, &c.Prev, &c.New, omitted)
 		})
 	}
-	if b.err != nil {
-		j.seal(e.Series)
+	if b.err == nil {
+		return false
 	}
-	return errors.Is(b.err, errRecordTooLarge)
+	tooLarge = errors.Is(b.err, errRecordTooLarge)
+	if tooLarge {
+		j.report(gapMessage, b.err)
+		b.err = nil // only an error of the disk must make the journal drop the next records
+	}
+	j.seal(e.Series)
+	return tooLarge
 }
 
-// fail logs a write error, and makes the journal drop new records until the next flush. If the error only means that one record was
-// too large, the journal continues to write.
+const gapMessage = "cannot write the journal; the history of this member has a gap"
+
+// fail logs a write error, and makes the journal drop new records until the next flush.
 func (j *Journal) fail(err error) {
-	j.failed = !errors.Is(err, errRecordTooLarge)
-	j.report("cannot write the journal; the history of this member has a gap", err)
+	j.failed = true
+	j.report(gapMessage, err)
 }
 
 // seal writes the footer of the segment that receives the new records of a series, and closes its file.
