@@ -362,3 +362,43 @@ func BenchmarkTokenCheck(b *testing.B) {
 		}
 	}
 }
+
+func TestConcurrentRequestsKeepOneRootToken(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 3)
+	c.openAll()
+	ctx, n := t.Context(), c.nodes[0]
+	must := func(_ kv.Header, err error) { checkErr(t, "set up authentication", err, nil) }
+	must(n.AddUser(ctx, kv.NewUser{Name: kv.RootName, NoPassword: true}))
+	must(n.GrantRole(ctx, kv.RootName, kv.RootName))
+	must(n.EnableAuth(ctx))
+	newRoot := func(ttl time.Duration) (string, kv.TokenID) {
+		secret, id := newSecretToken(t)
+		_, _, err := n.CreateToken(ctx, kv.NewAccessToken{ID: id, Roles: []string{kv.RootName}, TTL: ttl})
+		checkErr(t, "create a token", err, nil)
+		return secret, id
+	}
+	temporary, _ := newRoot(time.Hour)
+	admin := access.WithToken(ctx, temporary)
+	var ids [6]kv.TokenID
+	for i := range ids {
+		_, ids[i] = newRoot(0)
+	}
+	errs := make([]error, len(ids))
+	var requests sync.WaitGroup
+	for i, id := range ids {
+		requests.Go(func() {
+			if i%2 == 0 {
+				_, errs[i] = c.nodes[i%3].RevokeAccessToken(admin, id)
+			} else {
+				_, _, errs[i] = c.nodes[i%3].ChangeToken(admin, id, kv.TokenChange{Suspended: new(true)})
+			}
+		})
+	}
+	requests.Wait()
+	refused := slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	if len(refused) != 1 {
+		t.Fatalf("got the errors %v, want one refusal", refused)
+	}
+	checkErr(t, "end the last root token", refused[0], kv.ErrLastRoot)
+}

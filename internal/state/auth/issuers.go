@@ -150,7 +150,7 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 }
 
 // acceptsSameJWTs reports whether other would be a duplicate of the issuer i: both have the same URL, audience and Browser setting,
-// and they have the same signing keys or the same KeysURL.
+// and they have the same signing keys or the same KeysURL. An empty KeysURL means the API server of Kubernetes.
 func (i *issuer) acceptsSameJWTs(other *issuer) bool {
 	sameClaims := i.URL == other.URL && i.Audience == other.Audience
 	sameKeys := i.KeysURL == other.KeysURL || i.Keys == other.Keys
