@@ -340,9 +340,8 @@ func TestConflictWithCopy(t *testing.T) {
 	if err := os.CopyFS(f.dirs[1], os.DirFS(f.dirs[0])); err != nil {
 		t.Fatal(err)
 	}
-	for i := range f.nodes {
-		f.openMember(i, serveConflict)
-	}
+	f.openMember(1, serveConflict) // the copy starts only while the original is down
+	f.openMember(0, serveConflict)
 	f.waitPut(0, false)
 	f.waitPut(1, false)
 	if c := f.conflictCondition(0); !strings.Contains(c.Reason, "copy of this data directory") {

@@ -33,16 +33,13 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 	})
 }
 
-// isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member. It always
-// returns false if the cluster has only one member, because two copies of such a member are handled as two conflicting clusters; see
-// conflict.go.
+// isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
-	hasOthers := len(n.machine.Members()) > 1
 	if n.cfg.OperatorManaged {
 		// Members with the option OperatorManaged exchange no [contacts.Card], so it is unknown whether the other process is a copy or
 		// the result of a disaster recovery. However, a recovery leaves a cluster with only one member. Return false if there are no
 		// other members, so that a recovered member is not mistaken for a copy of the original one.
-		if !hasOthers {
+		if len(n.machine.Members()) <= 1 {
 			return false
 		}
 		var r reports.StatusResponse
@@ -57,10 +54,7 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	}
 	sameMember := r.Card.Member == n.id && r.Card.Cluster == n.machine.Cluster()
 	sameHistory := lastRecovery(r.Card.Recoveries) == lastRecovery(n.histories.Recoveries())
-	// Also use the member list of the other process. The local list comes from the snapshot, because the log is not replayed
-	// yet, and so it can lack members that have joined since then.
-	hasSeveralMembers := hasOthers || len(r.Card.Members) > 1
-	return sameMember && sameHistory && hasSeveralMembers
+	return sameMember && sameHistory
 }
 
 // copyMark returns the path of the marker file which records that this data directory is a copy. The file name contains the

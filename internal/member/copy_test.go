@@ -60,3 +60,23 @@ func TestRefusedCopyStaysDownWhileTheOriginalRestarts(t *testing.T) {
 		})
 	}
 }
+
+// A copy that ran would store backups in the destination of the original, and would make the original reject writes.
+func TestCopyOfSingleMemberDoesNotStart(t *testing.T) {
+	t.Parallel()
+	original, clone := newTestCluster(t, 1, serveConflict), newTestCluster(t, 1, serveConflict)
+	original.openAll()
+	original.close(0)
+	image := original.image(0)
+	clone.dirs[0] = original.image(0)
+	original.open(0)
+	n, err := openWith(t.Context(), image, clone.options(0)...)
+	if err == nil {
+		defer n.Close()
+	}
+	checkErr(t, "start beside the original", err, errCopy)
+	original.put(0, "original")
+	original.close(0)
+	clone.open(0)
+	clone.put(0, "moved")
+}

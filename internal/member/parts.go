@@ -135,6 +135,7 @@ func (n *Node) newBackupHost() *backups.Host {
 			_, err := n.proposeHeader(ctx, nil, encode)
 			return err
 		},
+		IsNewCopy:   n.isNewCopy,
 		DiskReserve: func() int64 { return max(0, n.maxDiskUse()-n.diskUse()) },
 	}
 }

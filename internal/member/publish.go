@@ -52,11 +52,21 @@ func (n *Node) publishMember(ctx context.Context) error {
 	return nil
 }
 
-// publishEntry updates the entry of this member in the member list. If this member has swapped its address with another member,
-// publishEntry updates both entries in one command, because two entries must never have the same address.
+// publishEntry updates the entry of this member in the member list. In a copy of a cluster, it first pauses the scheduled backups.
 func (n *Node) publishEntry(ctx context.Context) error {
 	entry := n.memberEntry()
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
+	pauseErr := n.Backups.PauseCopy(ctx)
+	if pauseErr != nil {
+		// Keep the peer addresses of the original. Until the pause is stored, only they show that this cluster is a copy.
+		entry.PeerAddrs = n.listedAddrs(n.id)
+	}
+	return cmp.Or(n.updateEntry(ctx, entry), pauseErr)
+}
+
+// updateEntry stores entry in the member list. If this member has swapped its address with another member, updateEntry updates
+// both entries in one command, because two entries must never have the same address.
+func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 	if n.isPublished(entry) {
 		return nil
 	}

@@ -22,7 +22,7 @@ type releaseKey struct{}
 
 // WithRelease returns a context with which [Open] starts a member that connects only to the Kubernetes pods in the given DNS
 // domain. An empty domain has no effect. Package concord has no option for this, because only the Helm chart uses such
-// domains.
+// domains. With a domain, the caller must register a scheduler of backups after Open, unless the member is operator-managed.
 func WithRelease(ctx context.Context, domain string) context.Context {
 	return context.WithValue(ctx, releaseKey{}, release(domain))
 }
@@ -38,6 +38,28 @@ func (r release) ownAddr(addr string) string {
 	}
 	set, _, _ := strings.Cut(string(r), "-headless.")
 	return podHost.ReplaceAllString(addr, set+"-${1}."+string(r))
+}
+
+// isForeign reports whether addr names a pod of another Helm release than r.
+func (r release) isForeign(addr string) bool { return r.ownAddr(addr) != addr }
+
+// isNewCopy reports whether most voters in the member list are pods of another Helm release. A minority does not count, because one
+// pod of a copy can start long after the others. The result is false in the chart's mode etcd, which has no scheduled backups.
+func (n *Node) isNewCopy() bool {
+	if n.cfg.release == "" || n.cfg.OperatorManaged {
+		return false
+	}
+	voters, foreign := 0, 0
+	for _, m := range n.machine.Members() {
+		if m.Learner {
+			continue
+		}
+		voters++
+		if slices.ContainsFunc(m.PeerAddrs, n.cfg.release.isForeign) {
+			foreign++
+		}
+	}
+	return foreign > voters/2
 }
 
 // withOwnClientAddrs returns a copy of members in which all client addresses name pods of the Helm release r. After the

@@ -1,6 +1,8 @@
 # The scenarios of the script run. Each has its own namespace with the Pod Security level restricted.
 set -euo pipefail
 root=$PWD image=image.repository=registry.example.com/concord
+mount_backups='extraVolumes[0].name=b,extraVolumes[0].persistentVolumeClaim.claimName=backups'
+mount_backups+=',extraVolumeMounts[0].name=b,extraVolumeMounts[0].mountPath=/backups'
 
 # manual PAGE HEADING runs the shell blocks below a heading, word for word.
 manual() {
@@ -25,7 +27,15 @@ voters() { await prints "^$1 of $1 voters, survives $((($1 - 1) / 2))" c cluster
 rollout() { kubectl rollout status "statefulset/$set" --timeout=5m; }
 change() { helm upgrade --install "${set%-etcd}" deploy/helm/concord --reuse-values --set "$image" "$@" >notes; }
 lose() { kubectl delete pvc "${@/#/data-}" --wait=false && kubectl delete pod "$@"; }
-volume() { echo "/var/lib/volumes/$(kubectl get pvc "data-$1" "${@:2}" -o 'jsonpath={.spec.volumeName}')"; }
+directory() { echo "/var/lib/volumes/$(kubectl get pvc "$@" -o 'jsonpath={.spec.volumeName}')"; }
+volume() { directory "data-$1" "${@:2}"; }
+
+# claim NAME [FLAG]... creates a volume claim, and waits for its volume.
+claim() {
+	kubectl "${@:2}" create -f - <<<'{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "'$1'"},
+		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "4Gi"}}}}'
+	kubectl "${@:2}" wait --for='jsonpath={.status.phase}=Bound' "pvc/$1" --timeout=5m
+}
 
 # load writes through the service, with a new connection for each key and without retries. It logs the exit codes of curl.
 load() {
@@ -124,10 +134,8 @@ operations() {
 
 restores() {
 	local old minute
-	kubectl create -f - <<<'{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"},
-		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}'
-	change --set 'backup.to=/backups,extraVolumes[0].name=b,extraVolumes[0].persistentVolumeClaim.claimName=backups' \
-		--set 'extraVolumeMounts[0].name=b,extraVolumeMounts[0].mountPath=/backups'
+	claim backups
+	change --set "backup.to=/backups,$mount_backups"
 	voters 3
 	load
 	c put state good
@@ -248,9 +256,7 @@ copy_to() {
 		kubectl get secret "$name" -o yaml | sed '/^  \(namespace\|uid\|resourceVersion\):/d' | kubectl -n "$1" create -f -
 	done
 	for name in "$set"-{0,1,2}; do
-		kubectl -n "$1" create -f - <<<'{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data-'$name'"},
-			"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "4Gi"}}}}'
-		kubectl -n "$1" wait --for='jsonpath={.status.phase}=Bound' "pvc/data-$name" --timeout=5m
+		claim "data-$name" -n "$1"
 		await cp -a "$(volume "$name")/." "$(volume "$name" -n "$1")"
 	done
 }
@@ -274,12 +280,39 @@ stays_separate() {
 	echo "result: the copy is a separate cluster"
 }
 
+# backups_wait_for_confirmation NAMESPACE starts the copy in that namespace with the values of the original. Its destination is a
+# copy of the original's backups, so that each change there is due to its pods.
+backups_wait_for_confirmation() {
+	local dir drill=(kubectl -n "$1" exec concord-0 -- concord)
+	claim backups -n "$1"
+	dir=$(directory backups -n "$1")
+	await cp -a "$(directory backups)/." "$dir"
+	cp -a "$dir" backups.before
+	helm get values concord -o yaml >values.yaml
+	change -f values.yaml --namespace "$1" --wait
+	await "${drill[@]}" put only/copy 1
+	kubectl -n "$1" delete pod concord-{0,1,2}
+	await prints '^3 of 3 voters' "${drill[@]}" cluster status
+	await prints 'backups are paused' "${drill[@]}" cluster status
+	diff -r backups.before "$dir"
+	await "${drill[@]}" backup schedule --confirm
+	await prints only/copy "${drill[@]}" backup dump /backups
+	kubectl delete namespace "$1" --wait=false
+	echo "result: the copy has not changed the backups before the confirmation"
+}
+
 copy() {
-	manual guides/kubernetes "Start a cluster"
+	claim backups
+	change --set "backup.to=/backups,$mount_backups"
 	copy_to drill concord concord-tls
+	await prints hello c backup dump /backups
+	copy_to staging concord concord-tls
+	backups_wait_for_confirmation staging
 	load
 	manual guides/kubernetes "Run a drill with a copy"
 	stays_separate drill
+	c put after/drill 1
+	await prints after/drill c backup dump /backups
 }
 
 copy_etcd() {

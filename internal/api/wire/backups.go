@@ -55,7 +55,8 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	}
 	switch stored := storedSchedule(o); {
 	case stored.Paused:
-		b.Problem = "scheduled backups are paused after a restore or a recovery; check the backup schedule, and confirm it"
+		b.Problem = "scheduled backups are paused after a restore, a recovery or a copy; " +
+			"check the backup schedule, and confirm it if this cluster replaces the original"
 	case leader != nil && leader.Report.Figures.Backups.Destination == "" && stored.Destination != "":
 		b.Problem = fmt.Sprintf("the program of the leader %s cannot create backups; choose another leader", leader.Label())
 	case leader != nil && leader.Report.Figures.Backups.Destination == "":

@@ -28,7 +28,7 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	case old.Destination == "" && c.Destination == nil:
 		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the cluster stores no backup schedule"), "specify a destination")
 	case old.Paused && !confirmed:
-		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the backup schedule is paused after a restore or a recovery"),
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the backup schedule is paused after a restore, a recovery or a copy"),
 			"confirm the schedule, or specify a destination")
 	case removedWithoutTrace && !statesProtection(&c):
 		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,

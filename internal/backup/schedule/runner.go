@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -97,7 +98,7 @@ func sameVersion(a, b *kv.StoredBackupSchedule) bool {
 func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule) {
 	s := stored.BackupSchedule
 	if s.Destination == "" {
-		s = strongest(r.Own, s)
+		s = backups.Strongest(r.Own, s)
 	}
 	stats := kv.BackupStats{Destination: s.Destination, Interval: s.Interval}
 	switch {
@@ -105,9 +106,9 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 		r.Host.SetStats(kv.BackupStats{})
 		return
 	case stored.Paused:
-		stats.Failure = "the schedule is paused after a restore or a recovery"
+		stats.Failure = "the schedule is paused after a restore, a recovery or a copy"
 		r.Host.SetStats(stats)
-		r.Logger.Warn("scheduled backups are paused after a restore or a recovery, until an operator confirms the schedule",
+		r.Logger.Warn("scheduled backups are paused after a restore, a recovery or a copy, until an operator confirms the schedule",
 			"destination", s.Destination)
 		return
 	}

@@ -26,7 +26,7 @@ func (h *Host) SetScheduler(s Scheduler) { h.scheduler.Store(&s) }
 // AppliedSchedule returns the schedule in the local state, and a channel that is closed when it may have changed.
 func (h *Host) AppliedSchedule() (kv.StoredBackupSchedule, <-chan struct{}) {
 	changed := h.Machine.ConfigChanged()
-	return h.Machine.BackupSchedule(), changed
+	return h.schedule(), changed
 }
 
 func (h *Host) BackupSchedule(ctx context.Context) (kv.StoredBackupSchedule, error) {
@@ -41,7 +41,7 @@ func (h *Host) readSchedule(ctx context.Context, right kv.Right) (s kv.StoredBac
 		h.Events.Failed(ctx, 0, err)
 		return s, err
 	}
-	return h.Machine.BackupSchedule(), nil
+	return h.schedule(), nil
 }
 
 func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChange) error {
@@ -79,13 +79,16 @@ func (h *Host) RemoveBackupSchedule(ctx context.Context) error {
 	if err != nil || old.Destination == "" {
 		return err
 	}
+	if err := h.checkRemoval(); err != nil {
+		return err
+	}
 	none := &kv.StoredBackupSchedule{Version: old.Version}
 	return h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, none) })
 }
 
 // Report returns the value of [kv.MemberReport.Backups].
 func (h *Host) Report() kv.BackupReport {
-	r := kv.BackupReport{Stored: h.Machine.BackupSchedule()}
+	r := kv.BackupReport{Stored: h.schedule()}
 	if scheduler := h.scheduler.Load(); scheduler != nil {
 		own, test := (*scheduler).Report()
 		r.Own = &own
@@ -104,3 +107,13 @@ func (h *Host) MemberID() kv.MemberID { return h.ID }
 
 // ClusterLevel returns the feature level of the cluster.
 func (h *Host) ClusterLevel() uint32 { return h.Machine.ClusterLevel() }
+
+// Strongest combines two backup settings. It returns a copy of the first argument, with the longer retention of the two. If the first
+// argument has no encryption recipients, the copy gets those of the second.
+func Strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
+	if len(own.Recipients) == 0 {
+		own.Recipients = s.Recipients
+	}
+	own.KeepAtLeast(&s)
+	return own
+}
