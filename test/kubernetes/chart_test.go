@@ -44,6 +44,13 @@ func TestImageHasVersionOfProgram(t *testing.T) {
 	}
 }
 
+func TestOpenShiftAssignsTheUser(t *testing.T) {
+	c := mustRender(t, "concord", "--set", "openShift=true").set.Spec.Template.Spec.SecurityContext
+	if c.RunAsUser != nil || c.RunAsGroup != nil || c.FSGroup != nil || c.RunAsNonRoot == nil {
+		t.Errorf("got the security context %v, want runAsNonRoot without a user or group", c)
+	}
+}
+
 // TestObjects checks the references between the objects, which the API types do not check.
 func TestObjects(t *testing.T) {
 	for name, flags := range map[string]string{

@@ -121,7 +121,9 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
-# The user of the image. OpenShift assigns its own user: set runAsUser, runAsGroup and fsGroup to null there.
+# Omit runAsUser, runAsGroup and fsGroup of podSecurityContext, because OpenShift assigns its own user.
+openShift: false
+# The user of the image.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

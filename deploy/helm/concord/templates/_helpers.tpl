@@ -179,3 +179,9 @@ peer-tls: {{ quote . }}
 backup-ca: {{ quote . }}
 {{- end }}
 {{- end }}
+
+{{- define "concord.podSecurityContext" -}}
+{{- $context := .Values.podSecurityContext }}
+{{- if and $context (get .Values "openShift") }}{{ $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}{{ end }}
+{{- toYaml $context }}
+{{- end }}

@@ -21,7 +21,7 @@
 {{- $metadata := dict }}
 {{- with get .Values.keys "podLabels" }}{{ $_ := set $metadata "labels" . }}{{ end }}
 {{- with get .Values.keys "podAnnotations" }}{{ $_ := set $metadata "annotations" . }}{{ end }}
-{{- $hash := list $args $pod $metadata .Values.podSecurityContext (include "concord.image" .) .Values.image.pullPolicy .Chart.Version | toJson | sha256sum | trunc 5 -}}
+{{- $hash := list $args $pod $metadata (include "concord.podSecurityContext" . | fromYaml) (include "concord.image" .) .Values.image.pullPolicy .Chart.Version | toJson | sha256sum | trunc 5 -}}
 # A job creates the missing secrets. It cannot change or delete a secret, and they outlive the release.
 apiVersion: v1
 kind: ServiceAccount
@@ -66,7 +66,7 @@ spec:
       restartPolicy: Never
       enableServiceLinks: false
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- include "concord.podSecurityContext" . | nindent 8 }}
       {{- range $key, $value := $pod }}
       {{- with $value }}
       {{- dict $key . | toYaml | nindent 6 }}

@@ -31,7 +31,7 @@ spec:
       automountServiceAccountToken: {{ get .Values "automountServiceAccountToken" | default false }}
       enableServiceLinks: false
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- include "concord.podSecurityContext" . | nindent 8 }}
       topologySpreadConstraints:
         {{- range $key, $rule := dict "kubernetes.io/hostname" .Values.spreadOverNodes "topology.kubernetes.io/zone" "ScheduleAnyway" }}
         - topologyKey: {{ $key }}
