@@ -12,7 +12,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -119,12 +118,22 @@ func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 		if own.Destination == "" {
 			own = s
 		}
-		own = backups.Strongest(own, s)
+		own = strongest(own, s)
 	}
 	if own.Destination == "" {
 		return kv.DefaultBackupSchedule()
 	}
-	return backups.Strongest(own, p.removed)
+	return strongest(own, p.removed)
+}
+
+// strongest combines two backup settings. It returns a copy of the first argument, with the longer retention of the two. If the first
+// argument has no encryption recipients, the copy gets those of the second.
+func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
+	if len(own.Recipients) == 0 {
+		own.Recipients = s.Recipients
+	}
+	own.KeepAtLeast(&s)
+	return own
 }
 
 // recipients returns the encryption recipients (public keys) of the first member that has any in its backup settings.

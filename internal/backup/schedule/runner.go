@@ -14,7 +14,6 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -98,7 +97,7 @@ func sameVersion(a, b *kv.StoredBackupSchedule) bool {
 func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule) {
 	s := stored.BackupSchedule
 	if s.Destination == "" {
-		s = backups.Strongest(r.Own, s)
+		s = strongest(r.Own, s)
 	}
 	stats := kv.BackupStats{Destination: s.Destination, Interval: s.Interval}
 	switch {

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -35,8 +34,10 @@ func (h *Host) PauseCopy(ctx context.Context) error {
 		return nil
 	}
 	for h.scheduler.Load() == nil {
-		if !retry.Sleep(ctx, 10*time.Millisecond) {
+		select {
+		case <-ctx.Done():
 			return ctx.Err()
+		case <-time.After(10 * time.Millisecond):
 		}
 	}
 	// Without the barrier, a member with an old state could pause a schedule that an operator has already confirmed.
@@ -48,7 +49,12 @@ func (h *Host) PauseCopy(ctx context.Context) error {
 		return nil
 	}
 	if s.Destination == "" {
-		s.BackupSchedule = Strongest(*h.Report().Own, s.BackupSchedule)
+		removed := s.BackupSchedule // the retention and the encryption of a removed schedule still apply
+		s.BackupSchedule = *h.Report().Own
+		s.KeepAtLeast(&removed)
+		if len(s.Recipients) == 0 {
+			s.Recipients = removed.Recipients
+		}
 	}
 	if s.Destination == "" {
 		return nil

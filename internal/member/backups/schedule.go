@@ -107,13 +107,3 @@ func (h *Host) MemberID() kv.MemberID { return h.ID }
 
 // ClusterLevel returns the feature level of the cluster.
 func (h *Host) ClusterLevel() uint32 { return h.Machine.ClusterLevel() }
-
-// Strongest combines two backup settings. It returns a copy of the first argument, with the longer retention of the two. If the first
-// argument has no encryption recipients, the copy gets those of the second.
-func Strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
-	if len(own.Recipients) == 0 {
-		own.Recipients = s.Recipients
-	}
-	own.KeepAtLeast(&s)
-	return own
-}
