@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -75,7 +76,7 @@ func ExitCode(err error) int {
 		return code
 	}
 	switch { // errors of the operating system
-	case errors.Is(err, fs.ErrExist), errors.Is(err, syscall.EADDRINUSE):
+	case errors.Is(err, fs.ErrExist), posix.IsError(err, syscall.EADDRINUSE):
 		return ExitConflict
 	case errors.Is(err, fs.ErrPermission):
 		return ExitDenied

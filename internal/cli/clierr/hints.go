@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -52,7 +53,7 @@ func HintFor(err error) string {
 
 func findHint(err error) hint {
 	for _, h := range hints {
-		if (h.is == nil || errors.Is(err, h.is)) && (h.code == 0 || h.code == kv.CodeOf(err)) {
+		if (h.is == nil || posix.IsError(err, h.is)) && (h.code == 0 || h.code == kv.CodeOf(err)) {
 			return h
 		}
 	}

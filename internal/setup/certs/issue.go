@@ -292,11 +292,7 @@ func CreateFile(path string, data []byte, mode fs.FileMode) (err error) {
 	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return vfs.OS().SyncDir(filepath.Dir(path))
 }
 
 // ExposedError reports that other users can read or change a secret file.

@@ -3,7 +3,6 @@ package vfs
 import (
 	"errors"
 	"os"
-	"path"
 )
 
 // Identity identifies a file or a directory independently of its name, so that a replacement with the same name can be detected. The
@@ -37,6 +36,8 @@ func (i Identity) Same(other Identity) bool {
 
 func (osFS) Identify(name string) (Identity, error) {
 	info, err := os.Stat(name)
+	// On Windows, the first comparison reads the ID of the file. Compare now, because the name can later refer to another file.
+	_ = os.SameFile(info, info)
 	return Identity{info: info}, err
 }
 
@@ -44,7 +45,7 @@ func (osFS) Identify(name string) (Identity, error) {
 func (m *Mem) Identify(name string) (Identity, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if d := m.dir(path.Clean(name)); d != nil {
+	if d := m.dir(memPath(name)); d != nil {
 		return Identity{entry: entry{dir: d}}, nil
 	}
 	e := m.place(name).entry()

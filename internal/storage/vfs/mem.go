@@ -148,7 +148,7 @@ func (m *Mem) Lock(name string) (io.Closer, error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name = path.Clean(name)
+	name = memPath(name)
 	if m.dir(path.Dir(name)) == nil {
 		return nil, notExist("lock", name)
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -102,7 +103,7 @@ func (m *Mem) dir(name string) *memDir {
 }
 
 func (m *Mem) place(name string) place {
-	name = path.Clean(name)
+	name = memPath(name)
 	return place{dir: m.dir(path.Dir(name)), name: path.Base(name)}
 }
 
@@ -204,7 +205,7 @@ func (m *Mem) MkdirAll(dir string) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.mkdirAll(path.Clean(dir))
+	return m.mkdirAll(memPath(dir))
 }
 
 func (m *Mem) mkdirAll(dir string) error {
@@ -228,7 +229,7 @@ func (m *Mem) ReadDir(dir string) ([]string, error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	dir = path.Clean(dir)
+	dir = memPath(dir)
 	d := m.dir(dir)
 	if d == nil {
 		return nil, notExist("open", dir)
@@ -256,7 +257,7 @@ func (m *Mem) Rename(oldpath, newpath string) error {
 		return nil
 	case moved.dir != nil && replaced.file != nil:
 		return fail(syscall.ENOTDIR)
-	case strings.HasPrefix(path.Clean(newpath), path.Clean(oldpath)+"/"):
+	case strings.HasPrefix(memPath(newpath), memPath(oldpath)+"/"):
 		return fail(syscall.EINVAL)
 	case replaced.file != nil:
 		m.unlink(replaced.file)
@@ -309,10 +310,13 @@ func (m *Mem) SyncDir(dir string) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	d := m.dir(path.Clean(dir))
+	d := m.dir(memPath(dir))
 	if d == nil {
 		return notExist("sync", dir)
 	}
 	m.syncNames(func(c nameChange) bool { return c.touches(d) })
 	return nil
 }
+
+// memPath returns the shortest form of name, with slashes. Callers use filepath.Join, which writes backslashes on Windows.
+func memPath(name string) string { return path.Clean(filepath.ToSlash(name)) }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -49,6 +50,9 @@ func runCommand(fsys FS, root, command string) error {
 }
 
 func TestMemChangesDirectoriesLikeOS(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Mem renames directories by the rules of POSIX")
+	}
 	mem, root := new(Mem), t.TempDir()
 	for _, command := range []string{
 		"mkdir a/b", "touch a/b/f", "touch g", "mv g a/g", "mv a c", "rm a", "rm c", "mv c c/b/d", "mkdir e", "mv c/b e", "mv c/g e",

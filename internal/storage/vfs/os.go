@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 const (
@@ -28,7 +30,7 @@ type osFS struct{}
 type osFile struct{ *os.File }
 
 func (osFS) OpenFile(name string, flag int) (File, error) {
-	f, err := os.OpenFile(name, flag, fileMode)
+	f, err := posix.OpenFile(name, flag)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +100,7 @@ func (osFS) ReadDir(dir string) ([]string, error) {
 	return names, nil
 }
 
-func (osFS) Rename(oldpath, newpath string) error { return os.Rename(oldpath, newpath) }
+func (osFS) Rename(oldpath, newpath string) error { return posix.Rename(oldpath, newpath) }
 
 // Exchange implements the function [Exchange].
 func (osFS) Exchange(a, b string) error {
@@ -123,7 +125,7 @@ func (osFS) SyncDir(dir string) error {
 
 // IsLocked reports whether a process holds the lock file name. If the file does not exist, IsLocked returns false.
 func IsLocked(name string) (bool, error) {
-	f, err := os.Open(name)
+	f, err := posix.OpenFile(name, os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -146,7 +148,7 @@ const (
 
 // Lock implements FS. The lock file contains the ID of the process that holds the lock, in decimal.
 func (osFS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, fileMode)
+	f, err := posix.OpenFile(name, os.O_RDWR|os.O_CREATE)
 	if err != nil {
 		return nil, err
 	}

@@ -16,14 +16,15 @@ import (
 	"fmt"
 	"io"
 	"syscall"
+
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // IsNoSpace reports whether err means that the disk is full, that a quota is exceeded, or that no file
-// descriptor is free. A later attempt can succeed.
+// descriptor is free. A later attempt can succeed. For a message, distinguish the causes with [posix.LacksDescriptors].
 func IsNoSpace(err error) bool {
-	noDiskSpace := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-	noDescriptor := errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
-	return noDiskSpace || noDescriptor
+	noDiskSpace := posix.IsError(err, syscall.ENOSPC) || posix.IsError(err, syscall.EDQUOT)
+	return noDiskSpace || posix.LacksDescriptors(err)
 }
 
 // SectorSize is the number of bytes that a disk writes atomically.

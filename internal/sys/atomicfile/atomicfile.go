@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // Options are the options of [Write].
@@ -57,7 +58,7 @@ func Write(path string, o Options, write func(*os.File) error) error {
 		err = o.accept(temporary)
 	}
 	if err == nil {
-		err = os.Rename(temporary, path)
+		err = posix.Rename(temporary, path)
 	}
 	if err != nil {
 		_ = os.Remove(temporary) // the first error is the cause
