@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"runtime"
 
 	"github.com/spf13/cobra"
 
@@ -68,9 +67,4 @@ func ProgramResult(ctx context.Context, std Streams, program string, status chil
 }
 
 // ShellCommand returns the program and the arguments that run command in the shell of the system.
-func ShellCommand(command string) (name string, args []string) {
-	if runtime.GOOS == "windows" {
-		return "cmd", []string{"/c", command}
-	}
-	return "sh", []string{"-c", command}
-}
+func ShellCommand(command string) (name string, args []string) { return childprocess.Shell(command) }

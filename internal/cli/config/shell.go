@@ -47,9 +47,11 @@ func (c shellCommand) run(ctx context.Context, execute func(context.Context, *ex
 	return nil
 }
 
-// withPath replaces {} in a shell command.
+// withPath replaces {} in a shell command by path, as one argument.
 func withPath(command, path string) string {
-	if runtime.GOOS != "windows" {
+	if runtime.GOOS == "windows" {
+		path = `"` + path + `"` // a path on Windows cannot contain this quote
+	} else {
 		path = output.ShellQuote(path)
 	}
 	return strings.NewReplacer(`'{}'`, path, `"{}"`, path, "{}", path).Replace(command)

@@ -31,6 +31,7 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 		return Status{Code: 126}, err
 	}
 	defer windows.CloseHandle(job)
+	quoteForShell(cmd)
 	if err := cmd.Start(); err != nil {
 		return startStatus(err), err
 	}
