@@ -17,23 +17,20 @@ func CPUTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// DiskFree returns how many bytes this process can write to the file system of dir, or -1 if that is
-// unknown.
-func DiskFree(dir string) int64 {
-	_, free := DiskSpace(dir)
-	return free
-}
-
 // DiskSpace returns the size of the file system of dir and its free space, in bytes, or -1 for both.
 func DiskSpace(dir string) (size, free int64) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
 		return -1, -1
 	}
-	if lacksInodes(&s) { // without an inode, no file can use the space
+	return spaceOf(&s)
+}
+
+func spaceOf(s *unix.Statfs_t) (size, free int64) {
+	if lacksInodes(s) { // without an inode, no file can use the space
 		s.Bavail = 0
 	}
-	return int64(s.Blocks) * int64(s.Bsize), int64(s.Bavail) * int64(s.Bsize)
+	return int64(s.Blocks) * blockSize(s), int64(s.Bavail) * blockSize(s)
 }
 
 // LacksInodes reports whether the file system of dir has no free inode.
