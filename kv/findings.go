@@ -116,9 +116,11 @@ func (m *MemberOverview) Findings() []Finding {
 	if r == nil {
 		return all
 	}
-	if r.DiskFull {
+	// Prefer the condition that the member reports, because it names the cause, which can also be too many open files.
+	if r.DiskFull && !m.hasCondition("disk_space") {
 		all.add("disk_space", name, "free disk space", "the disk of %s is full, so it rejects puts", name)
-	} else if r.DiskStalled {
+	}
+	if r.DiskStalled && !r.DiskFull {
 		all.add("disk_writes", name, "find the cause or replace the disk", "the disk of %s does not finish its writes", name)
 	}
 	next := "delete keys or raise the limit"

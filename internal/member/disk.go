@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/observe"
 )
@@ -31,11 +32,20 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 		}
 		if !was {
 			n.events.Disk(observe.DiskFull)
-			n.log.Error("the disk of the data directory is full; writes that increase the data are rejected until it has space",
-				"dir", n.cfg.Dir, "error", n.wal.AllocationError())
+			n.logAllocationError()
 		}
 		n.wal.RetryAllocation()
 	}
+}
+
+func (n *Node) logAllocationError() {
+	err := n.wal.AllocationError()
+	if posix.LacksDescriptors(err) {
+		n.log.Error("the process has too many open files; writes that increase the data are rejected until it closes some", "error", err)
+		return
+	}
+	n.log.Error("the disk of the data directory is full; writes that increase the data are rejected until it has space",
+		"dir", n.cfg.Dir, "error", err)
 }
 
 // maxDiskUse returns the disk use in bytes above which the member removes old files. The result is

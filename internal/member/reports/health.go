@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -34,7 +35,10 @@ func (rep *Reporter) Conditions() []kv.Condition {
 		Name: "disk_space", Minor: true,
 		Next: "free space on the disk of the data directory; deletes and compaction continue",
 	}
-	if rep.host.WAL.DiskFull() {
+	if posix.LacksDescriptors(rep.host.WAL.AllocationError()) {
+		diskSpace.Reason = "the process has too many open files, and puts are rejected"
+		diskSpace.Next = "close some files of the process, or raise its limit of open files (ulimit -n, LimitNOFILE)"
+	} else if rep.host.WAL.DiskFull() {
 		diskSpace.Reason = "the disk is full, and puts are rejected"
 	}
 	if diskSpace.Reason == "" && rep.host.Replica.Fault() == replica.FaultFull {
