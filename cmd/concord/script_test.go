@@ -343,7 +343,7 @@ func cmdDenied(ts *testscript.TestScript, _ bool, args []string) {
 	cmd.Dir = ts.MkAbs(".")
 	if os.Geteuid() == 0 {
 		cmd.Path = copyForAllUsers(ts, bin)
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
+		cmd.SysProcAttr = asNobody()
 	}
 	out, err := cmd.CombinedOutput()
 	ts.Logf("%s", out)
