@@ -25,6 +25,7 @@ jobs:
           - programs
           - installation
           - console
+          - platforms
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:

@@ -52,3 +52,6 @@ telemetry: ## check and test the alert rules (installs Debian's prometheus, whic
 packages-test: packages ## run the packages and the image on new Debian systems with systemd (needs root; debootstrap downloads Debian)
 	apt-get install -y --no-install-recommends debootstrap
 	.ci/packages --fresh
+
+platforms: ## run the program for Windows under Wine, and the one for arm64 under QEMU; needs root and Debian
+	test/platforms/run
