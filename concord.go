@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/registry"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -76,6 +77,8 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 			return nil, err
 		}
 	}
+	cfg.Logger = logqueue.Wrap(cfg.Logger)
+	defer logqueue.Flush(cfg.Logger) // the program may exit after an error
 	n, err := member.Open(ctx, cfg.Config)
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -43,7 +44,10 @@ type DiscoveryResult struct {
 // only the names of clusters. If ctx ends early, Discover returns the processes found so
 // far and no error.
 func Discover(ctx context.Context, d time.Duration, opts ...Option) (DiscoveryResult, error) {
-	found, err := member.Discover(ctx, d, newConfig("", opts).Config)
+	cfg := newConfig("", opts).Config
+	cfg.Logger = logqueue.Wrap(cfg.Logger)
+	defer logqueue.Flush(cfg.Logger)
+	found, err := member.Discover(ctx, d, cfg)
 	if err != nil {
 		return DiscoveryResult{}, err
 	}

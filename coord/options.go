@@ -82,5 +82,5 @@ func WithLeaseOf(l *Lease) Option { return func(o *options) { o.lease = l } }
 func Info(v any) Option { return func(o *options) { o.info = v } }
 
 // Logger sets the logger for failures after which [Lead] and [Register] continue; default
-// [slog.Default].
+// [slog.Default]. A blocked handler blocks the call that logs, such as a retry, but never the renewal of a lease.
 func Logger(l *slog.Logger) Option { return func(o *options) { o.log = l } }

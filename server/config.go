@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/server/conn"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -37,7 +38,8 @@ type Config struct {
 	// TLS is the configuration for all addresses except those of [Listen]; nil
 	// means no TLS. The Server sets NextProtos.
 	TLS *tls.Config
-	// Logger is the logger; default: no log output.
+	// Logger is the logger; default: no log output. Its handler is called in the background, so it cannot block the server.
+	// If it falls behind by thousands of records, further records are lost, and a warning reports their number.
 	Logger *slog.Logger
 	// LogLevel is the log level of Logger. If LogLevel is not nil, clients can access it. To read
 	// the level, a client needs the right to read telemetry. To change the level, it needs the
@@ -115,6 +117,7 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+	c.Logger = logqueue.Wrap(c.Logger)
 	if c.Connections == 0 {
 		c.Connections = defaultConnections
 	}

@@ -39,6 +39,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/pages"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/internal/server/samples"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
 )
@@ -85,6 +86,7 @@ type Server struct {
 // they are stored, including a prefix that the wrapper has added.
 func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) {
 	cfg = cfg.withDefaults()
+	defer logqueue.Flush(cfg.Logger) // the program may exit after an error
 	m := findMember(store, cluster, cfg.Logger)
 	s := &Server{cfg: cfg, member: m, ready: pages.NewReadiness(m), listeners: append([]net.Listener(nil), cfg.Listeners...)}
 	defer func() {
@@ -327,6 +329,7 @@ func (s *Server) Addrs() []net.Addr {
 // Run serves until ctx ends. Then it ends all streams, waits up to Config.Drain for running calls,
 // closes all connections and returns nil. It returns an error if a listener fails.
 func (s *Server) Run(ctx context.Context) error {
+	defer logqueue.Flush(s.cfg.Logger)
 	if s.member.Caps.Observe != nil && !s.cfg.HTTP.NoMetrics {
 		defer s.member.Caps.Observe(s.metrics.Events().Observer(), s.metrics.Events().CountCall)()
 	}

@@ -3,20 +3,25 @@ package server
 import (
 	"context"
 	"errors"
+	"log/slog"
 
 	"github.com/concord-kv/concord/internal/server/pages"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 )
 
 // Starting is a temporary server. It responds to clients while a program opens its member, which
 // can take long if the member waits for other members. The page /livez succeeds, and the web console
 // loads if it is enabled. All other requests fail, and the error says why the member is not ready.
 // HTTP pages return status 503, and gRPC calls return the code Unavailable.
-type Starting struct{ server *pages.Starting }
+type Starting struct {
+	server *pages.Starting
+	log    *slog.Logger
+}
 
 // NewStarting serves the listeners in cfg.Listeners. Call its method Stop before you pass cfg to New.
 func NewStarting(cfg Config) *Starting {
 	cfg = cfg.withDefaults()
-	return &Starting{pages.NewStarting(pages.StartingConfig{
+	return &Starting{log: cfg.Logger, server: pages.NewStarting(pages.StartingConfig{
 		Listeners: cfg.Listeners, TLS: cfg.TLS, Handshake: cfg.Handshake, Origins: cfg.HTTP.Origins, Console: cfg.HTTP.Console,
 		Logger: cfg.Logger,
 	})}
@@ -33,4 +38,7 @@ func (s *Starting) Ready(context.Context) error { return errors.New(s.server.Rea
 
 // Stop closes all client connections, but not the listeners. Before it closes a connection, it responds to the requests in progress,
 // which takes at most two seconds.
-func (s *Starting) Stop() { s.server.Stop() }
+func (s *Starting) Stop() {
+	s.server.Stop()
+	logqueue.Flush(s.log)
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/harness/logtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -418,5 +419,19 @@ func TestDeregisteredInstanceStaysAway(t *testing.T) {
 		if got, err := service.Lookup(t.Context(), s, "web"); err != nil || len(got.Instances) > 0 {
 			t.Errorf("got %v and %v, want no instances", got.Instances, err)
 		}
+	})
+}
+
+func TestBlockedLoggerStopsNoRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := concordtest.Start(t, 3)
+		r, err := service.Register(t.Context(), c.Node(2), web(1), service.TTL(ttl), service.Logger(logtest.Blocked(t)))
+		must(t, err)
+		t.Cleanup(func() { _ = r.Close(t.Context()) })
+		c.Partition([]int{0, 1}, []int{2})
+		after(5 * ttl)
+		c.Heal()
+		after(5 * ttl)
+		expect(t, c.Node(0), "after the outage", "1")
 	})
 }

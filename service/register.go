@@ -16,6 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,7 +26,7 @@ type Option func(*Registration)
 // TTL sets the time after which the instances disappear if the process crashes; default [DefaultTTL].
 func TTL(d time.Duration) Option { return func(r *Registration) { r.ttl = cmp.Or(d, DefaultTTL) } }
 
-// Logger sets the logger for failed renewals; default [slog.Default].
+// Logger sets the logger for failed renewals; default [slog.Default]. A blocked handler does not delay the renewals.
 func Logger(l *slog.Logger) Option { return func(r *Registration) { r.log = l } }
 
 // Registration contains the service instances that this process has registered. All instances share one lease, so that one renewal is
@@ -63,6 +64,7 @@ func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Re
 	for _, opt := range opts {
 		opt(r)
 	}
+	r.log = logqueue.Wrap(r.log)
 	if r.ttl < MinTTL {
 		return nil, invalidTTL(r.ttl)
 	}
@@ -162,6 +164,7 @@ const revokeRetries = 2
 // Close deregisters all instances of the registration. If ctx has already ended, Close has its own time limit
 // of five seconds. If Close returns an error, the instances disappear when the TTL has passed.
 func (r *Registration) Close(ctx context.Context) error {
+	defer logqueue.Flush(r.log)
 	r.stop()
 	r.running.Wait()
 	if ctx.Err() != nil {

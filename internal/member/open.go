@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -68,6 +69,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n := newNode(cfg)
 	n.service.resume()
+	n.onClose("logger", func() error {
+		logqueue.Flush(cfg.Logger)
+		return nil
+	})
 	defer func() {
 		if err != nil {
 			if n.transport == nil && n.cfg.PeerListener != nil {

@@ -68,7 +68,7 @@ var mayImport = map[string]string{
 
 	// The following packages connect a member with the APIs. CLI commands may use the HTTP API only through package client.
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
-		"internal/member/... internal/registry",
+		"internal/member/... internal/registry internal/sys/logqueue",
 	"examples": ". embedded",
 	"embedded": helpers + ". kv observe internal/cli/backupsource internal/cli/clierr internal/cli/cmdutil internal/cli/recovery " +
 		"internal/cli/settings",

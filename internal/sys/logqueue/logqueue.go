@@ -1,0 +1,156 @@
+// Package logqueue passes log records to a handler in the background, so that a blocked handler does not block the code that logs.
+package logqueue
+
+import (
+	"context"
+	"log/slog"
+	"reflect"
+	"sync"
+	"time"
+)
+
+const (
+	// capacity is the maximum number of records that wait for the handler.
+	capacity = 4096
+	// flushTimeout is how long [Flush] waits for the handler.
+	flushTimeout = time.Second
+)
+
+// Wrap returns a logger that queues its records for the handler of l. The records keep their order and their time. If the queue is full,
+// further records are lost, and a warning reports their number later. A goroutine runs only while records are queued, so the
+// logger needs no Close.
+//
+// Wrap returns l itself if l is nil or already has a queue.
+//
+// The handler reads the attributes after the log call has returned. The queue copies slices, but the caller must not change
+// a logged map, or the target of a logged pointer.
+func Wrap(l *slog.Logger) *slog.Logger {
+	if l == nil {
+		return nil
+	}
+	if _, hasQueue := l.Handler().(handler); hasQueue {
+		return l
+	}
+	return slog.New(handler{next: l.Handler(), queue: &queue{root: l.Handler()}})
+}
+
+// Flush waits up to a second until the queue of l is empty. The time that the handler has already spent on its current record counts
+// towards this second, so a blocked handler delays only the first of several calls. Flush does nothing if l has no queue.
+func Flush(l *slog.Logger) {
+	if l == nil {
+		return
+	}
+	h, hasQueue := l.Handler().(handler)
+	if !hasQueue {
+		return
+	}
+	h.queue.mu.Lock()
+	drained, busySince := h.queue.drained, h.queue.busySince
+	h.queue.mu.Unlock()
+	if drained == nil {
+		return
+	}
+	select {
+	case <-drained:
+	case <-time.After(flushTimeout - time.Since(busySince)):
+	}
+}
+
+type handler struct {
+	next  slog.Handler
+	queue *queue
+}
+
+func (h handler) Enabled(ctx context.Context, level slog.Level) bool {
+	return h.next.Enabled(ctx, level)
+}
+
+func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return handler{next: h.next.WithAttrs(attrs), queue: h.queue}
+}
+
+func (h handler) WithGroup(name string) slog.Handler {
+	return handler{next: h.next.WithGroup(name), queue: h.queue}
+}
+
+func (h handler) Handle(ctx context.Context, r slog.Record) error {
+	copied := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
+	for a := range r.Attrs {
+		copied.AddAttrs(slog.Attr{Key: a.Key, Value: copySlice(a.Value.Resolve())})
+	}
+	h.queue.add(entry{ctx: context.WithoutCancel(ctx), handler: h.next, record: copied})
+	return nil
+}
+
+// copySlice returns a copy of v if v is a slice, and otherwise v.
+func copySlice(v slog.Value) slog.Value {
+	if v.Kind() != slog.KindAny {
+		return v
+	}
+	slice := reflect.ValueOf(v.Any())
+	if slice.Kind() != reflect.Slice || slice.Len() == 0 {
+		return v
+	}
+	return slog.AnyValue(reflect.AppendSlice(reflect.Zero(slice.Type()), slice).Interface())
+}
+
+type entry struct {
+	ctx     context.Context
+	handler slog.Handler
+	record  slog.Record
+	// lostAfter is the number of records that directly followed this one, and did not fit into the queue.
+	lostAfter int
+}
+
+type queue struct {
+	root slog.Handler // receives the warnings about lost records
+
+	mu        sync.Mutex
+	entries   []entry
+	drained   chan struct{} // closed when drain returns; nil while drain does not run
+	busySince time.Time     // when drain began to work on its current record
+}
+
+func (q *queue) add(e entry) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.entries) == capacity {
+		q.entries[capacity-1].lostAfter++
+		return
+	}
+	q.entries = append(q.entries, e)
+	if q.drained == nil {
+		q.drained = make(chan struct{})
+		q.busySince = time.Now()
+		go q.drain()
+	}
+}
+
+func (q *queue) drain() {
+	for {
+		e, ok := q.take()
+		if !ok {
+			return
+		}
+		_ = e.handler.Handle(e.ctx, e.record) // slog.Logger also ignores this error
+		if e.lostAfter > 0 {
+			slog.New(q.root).Warn("log lines were lost, because the log output was blocked or failed", "lines", e.lostAfter)
+		}
+	}
+}
+
+// take removes the oldest entry. If there is none, it marks the queue as drained, and returns false.
+func (q *queue) take() (entry, bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.entries) == 0 {
+		close(q.drained)
+		q.drained = nil
+		q.entries = nil
+		return entry{}, false
+	}
+	e := q.entries[0]
+	q.entries = q.entries[1:]
+	q.busySince = time.Now()
+	return e, true
+}
