@@ -59,6 +59,7 @@ type Config struct {
 	Cluster ClusterConfig
 
 	// A cluster with a fixed list of members.
+	WantsPeers      bool // a list was requested, even if Peers is nil
 	PeerAddr        string
 	Peers           map[string]string
 	PeerListener    net.Listener
@@ -157,6 +158,9 @@ func (c *Config) validate() error {
 	if c.Ballast < 0 {
 		return kv.Errorf(kv.InvalidArgument, "invalid ballast of %d bytes: must not be negative", c.Ballast)
 	}
+	if err := c.checkSingleStore(); err != nil {
+		return err
+	}
 	if err := validatePlacement(c); err != nil {
 		return err
 	}
@@ -194,6 +198,40 @@ func (c *Config) replaceWildcards() error {
 	return nil
 }
 
+// checkSingleStore returns an error if the member would run alone although an option asks for a cluster. Each copy of a program would
+// otherwise get a store of its own, and all copies could hold the same lock.
+func (c *Config) checkSingleStore() error {
+	var option string
+	switch {
+	case c.hasPeers():
+		return nil
+	case c.newDiscovery != nil:
+		return kv.Errorf(kv.InvalidArgument, "the cluster name is empty: use one name on all members, "+
+			"or omit the option Cluster for a store of one process")
+	case c.WantsPeers || c.PeerAddr != "":
+		return kv.Errorf(kv.InvalidArgument, "the list of peers is empty: list all members, "+
+			"or omit the option Peers for a store of one process")
+	case c.Cluster.Secret != "":
+		option = "Secret"
+	case c.Cluster.SecretFile != "":
+		option = "SecretFile"
+	case c.PeerListener != nil:
+		option = "PeerListener"
+	case c.PeerTLS.Server != nil || c.PeerTLS.Client != nil:
+		option = "PeerTLS"
+	case c.Token != "":
+		option = "ClusterToken"
+	case c.JoinExisting:
+		option = "JoinExisting"
+	case c.OperatorManaged:
+		option = "OperatorManaged"
+	default:
+		return nil
+	}
+	return kv.Errorf(kv.InvalidArgument, "the option %s needs other members: set a cluster name or a list of peers, "+
+		"or omit the option for a store of one process", option)
+}
+
 func (c *Config) validateCluster() error {
 	g := &c.Cluster
 	if g.Secret != "" && g.SecretFile != "" {
@@ -201,9 +239,6 @@ func (c *Config) validateCluster() error {
 	}
 	hasSecret := g.Secret != "" || g.SecretFile != ""
 	if g.Name == "" {
-		if hasSecret && c.Peers == nil && c.Logger != nil {
-			c.Logger.Warn("the cluster secret has no effect without a cluster name or a list of peers")
-		}
 		return nil
 	}
 	g.Size = cmp.Or(g.Size, defaultSize)

@@ -29,10 +29,9 @@ func Concord(tb testing.TB, members int, opts ...Option) *Cluster {
 	for i := range members {
 		own := []concord.Option{
 			concord.Name(fmt.Sprintf("m%d", i)), concord.Limits(limits), concord.ClientAddrs(clients[i].Addr().String()),
-			concord.PeerListener(peers[i]),
 		}
 		if members > 1 {
-			own = append(own, concord.Peers(peers[i].Addr().String(), names))
+			own = append(own, concord.Peers(peers[i].Addr().String(), names), concord.PeerListener(peers[i]))
 		} else if err := peers[i].Close(); err != nil {
 			tb.Fatal(err)
 		}
