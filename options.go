@@ -201,7 +201,7 @@ func ServeConflict() Option { return func(c *config) { c.ServeConflict = true } 
 // Peers forms a cluster from a fixed list of members. The first argument is the address to listen on (HOST:PORT). The second
 // argument maps the name of every member, including this one, to its peer address. Every member needs the same map.
 func Peers(own string, all map[string]string) Option {
-	return func(c *config) { c.PeerAddr, c.Peers = own, all }
+	return func(c *config) { c.WantsPeers, c.PeerAddr, c.Peers = true, own, all }
 }
 
 // PeerListener makes the member accept connections from other members on l, instead of on the
