@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/server/conn"
+	"github.com/concord-kv/concord/internal/sys/abspath"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 )
@@ -28,7 +29,7 @@ const (
 )
 
 // Config configures a Server. Addrs or Listeners are required; other zero
-// fields mean their defaults.
+// fields mean their defaults. Relative paths refer to the working directory at the call of [New].
 type Config struct {
 	// Addrs lists the addresses to listen on: host:port, unix:PATH or
 	// unix://PATH. Port 0 selects a free port; see [Server.Addrs].
@@ -137,6 +138,7 @@ func (c Config) withDefaults() Config {
 		Timeout:       cmp.Or(c.KeepAlive.Timeout, 20*time.Second),
 		OnlyWithCalls: c.KeepAlive.OnlyWithCalls,
 	}
+	c.Auth.IssuerSecretsDir = abspath.Of(c.Auth.IssuerSecretsDir)
 	c.TLS = conn.WithProtocols(c.TLS, Everything)
 	return c
 }

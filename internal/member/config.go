@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/abspath"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -170,6 +171,7 @@ func (c *Config) validate() error {
 	if c.Hooks.Files == nil {
 		c.Hooks.Files = vfs.OS()
 	}
+	c.resolvePaths()
 	if err := c.replaceWildcards(); err != nil {
 		return err
 	}
@@ -177,6 +179,15 @@ func (c *Config) validate() error {
 		return err
 	}
 	return c.validatePeers()
+}
+
+// resolvePaths makes all paths absolute, because the program can change its working directory while the member runs.
+func (c *Config) resolvePaths() {
+	if c.Hooks.Files == vfs.OS() { // a simulated disk has no working directory
+		c.Dir = abspath.Of(c.Dir)
+	}
+	c.Cluster.SecretFile = abspath.Of(c.Cluster.SecretFile)
+	c.Cluster.SeedFile = abspath.Of(c.Cluster.SeedFile)
 }
 
 // replaceWildcards replaces client addresses such as 0.0.0.0:2379, which clients cannot use, by the

@@ -6,7 +6,10 @@ import (
 	"net"
 	"os"
 	"strings"
+	"sync"
 	"syscall"
+
+	"github.com/concord-kv/concord/internal/sys/abspath"
 )
 
 // Listen listens on host:port, or on the unix socket of unix:path or unix://path.
@@ -19,14 +22,35 @@ func Listen(addr string) (net.Listener, error) {
 
 // listenUnix listens on a unix socket. It replaces a socket file that a killed process has left.
 func listenUnix(path string) (net.Listener, error) {
-	l, err := net.Listen("unix", path)
-	if !errors.Is(err, syscall.EADDRINUSE) || !isStaleSocket(path) {
-		return l, err
+	addr := &net.UnixAddr{Net: "unix", Name: path} // the absolute path could exceed the length limit of socket addresses
+	l, err := net.ListenUnix("unix", addr)
+	if errors.Is(err, syscall.EADDRINUSE) && isStaleSocket(path) {
+		if err := os.Remove(path); err != nil {
+			return nil, err
+		}
+		l, err = net.ListenUnix("unix", addr)
 	}
-	if err := os.Remove(path); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	return net.Listen("unix", path)
+	if strings.HasPrefix(path, "@") { // an abstract socket has no file
+		return l, nil
+	}
+	l.SetUnlinkOnClose(false)
+	return &unixListener{UnixListener: l, path: abspath.Of(path)}, nil
+}
+
+// unixListener deletes its socket file by the absolute path. After a change of the working directory, the relative path could name a
+// file of the embedding program.
+type unixListener struct {
+	*net.UnixListener
+	path   string
+	remove sync.Once
+}
+
+func (l *unixListener) Close() error {
+	l.remove.Do(func() { _ = os.Remove(l.path) }) // the next start replaces a file that remains
+	return l.UnixListener.Close()
 }
 
 func isStaleSocket(path string) bool {

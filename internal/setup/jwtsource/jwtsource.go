@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/sys/abspath"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -28,7 +29,8 @@ func Open(spec string) (source Source, err error) {
 	kind, argument, _ := strings.Cut(Absolute(spec), ":")
 	switch {
 	case argument != "" && kind == "file":
-		source = func(context.Context) (string, error) { return readFile(argument) }
+		path := abspath.Of(argument)
+		source = func(context.Context) (string, error) { return readFile(path) }
 		_, err = os.Stat(argument)
 	case argument != "" && kind == "env":
 		source = func(context.Context) (string, error) { return checked(os.Getenv(argument), "the variable "+argument) }
