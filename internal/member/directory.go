@@ -19,6 +19,9 @@ func (n *Node) lockDir() error {
 	if err := datadir.CheckInterrupted(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
 		return err
 	}
+	if err := datadir.CheckForeign(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
+		return err
+	}
 	if err := n.cfg.Hooks.Files.MkdirAll(n.cfg.Dir); err != nil {
 		return dirError("create the data directory", err)
 	}

@@ -22,6 +22,7 @@ import (
 // Some directories are refused without this decision:
 //
 //   - The directory is locked by another member, cannot be read, or has a newer format; see inspect.
+//   - The directory is new, and another program uses a name in it that the member needs; see lockDir.
 //   - The directory is a copy of that of a running member; see copy.go.
 //   - The state shows that the cluster has retired the secret of the member; see checkSecret.
 //   - The member is the only voter, and finds another cluster with its name; see searchConflict.
