@@ -103,6 +103,8 @@ type ClusterConfig struct {
 // Hooks replace parts of a member in tests.
 type Hooks struct {
 	testhooks.Environment
+	// Advertise, if not nil, replaces [discovery.Advertise].
+	Advertise func(addr string) ([]string, error)
 	// Heap returns how many bytes of memory the process uses for anything other than the replicated state.
 	Heap func() int64
 	// Level, if not 0, replaces [machine.ProgramLevel], the highest feature level of this program.
@@ -172,9 +174,6 @@ func (c *Config) validate() error {
 		c.Hooks.Files = vfs.OS()
 	}
 	c.resolvePaths()
-	if err := c.replaceWildcards(); err != nil {
-		return err
-	}
 	if err := c.validateCluster(); err != nil {
 		return err
 	}
@@ -188,25 +187,6 @@ func (c *Config) resolvePaths() {
 	}
 	c.Cluster.SecretFile = abspath.Of(c.Cluster.SecretFile)
 	c.Cluster.SeedFile = abspath.Of(c.Cluster.SeedFile)
-}
-
-// replaceWildcards replaces client addresses such as 0.0.0.0:2379, which clients cannot use, by the
-// addresses of this machine.
-func (c *Config) replaceWildcards() error {
-	var all []string
-	for _, addr := range c.ClientAddrs {
-		if _, _, err := net.SplitHostPort(addr); err != nil { // a URL or a socket file
-			all = append(all, addr)
-			continue
-		}
-		reachable, err := discovery.Advertise(addr)
-		if err != nil {
-			return err
-		}
-		all = append(all, reachable...)
-	}
-	c.ClientAddrs = all
-	return nil
 }
 
 // checkSingleStore returns an error if the member would run alone although an option asks for a cluster. Each copy of a program would

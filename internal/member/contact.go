@@ -43,7 +43,7 @@ func (n *Node) openContacts(id memberfile.File) error {
 	if n.transport == nil || n.cfg.OperatorManaged { // the member contacts no other history
 		saved = memberfile.Branches{}
 	} else {
-		network = contacts.MachineNetwork(n.cfg.PeerListener.Addr())
+		network = contacts.MachineNetwork(n.cfg.PeerListener.Addr(), n.wildcards.provisional())
 	}
 	n.addresses = contacts.NewAddresses(n.memberEntry(), id.StartCount, network, func(peer, client []string) {
 		n.log.Warn("the address of this machine has changed; announcing it to the other members", "peer", peer, "client", client)

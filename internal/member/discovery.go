@@ -44,7 +44,7 @@ func (c *Config) SetClusterName(name string) {
 func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandler) error {
 	g := &n.cfg.Cluster
 	if len(g.Advertise) == 0 {
-		addrs, err := discovery.Advertise(listen.String())
+		addrs, err := n.wildcards.replace(listen.String())
 		if err != nil {
 			return fmt.Errorf("cannot find the addresses of this machine: %w; set the address at which other members reach this member", err)
 		}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,9 +20,12 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // discoveryCluster is a cluster whose members find each other through seed addresses on the loopback interface.
@@ -494,4 +498,38 @@ func (b *logBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.String()
+}
+
+func TestWaitingMemberFollowsItsAddress(t *testing.T) {
+	t.Parallel()
+	f := newDiscoveryCluster(t, 2, 2)
+	unreachable := loopback.For(t)
+	var hasNetwork atomic.Bool
+	lateNetwork := func(c *Config) {
+		c.OnWaiting = func(string) { hasNetwork.Store(true) }
+		c.Hooks.Advertise = func(addr string) ([]string, error) {
+			if hasNetwork.Load() {
+				return []string{addr}, nil
+			}
+			return []string{unreachable}, nil
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var opening sync.WaitGroup
+	defer opening.Wait()
+	defer cancel()
+	var err error
+	opening.Go(func() { f.nodes[0], err = f.tryOpen(ctx, 0, lateNetwork) })
+	poll.Until(t, "the member starts again", func() bool {
+		id, _ := memberfile.Load(vfs.OS(), f.dirs[0])
+		return id.StartCount == 2
+	})
+	f.open(1)
+	opening.Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := f.nodes[1].listedAddrs(f.nodes[0].id); !slices.Equal(got, f.addrs[:1]) {
+		t.Errorf("listed addresses: %v, want %v", got, f.addrs[:1])
+	}
 }

@@ -59,6 +59,7 @@ type Node struct {
 	replica   *replica.Replica
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name
+	wildcards wildcards
 	addresses *contacts.Addresses
 	histories *contacts.Histories
 	contacts  *contacts.Exchange // nil without a transport, and if an operator manages the members
@@ -120,6 +121,7 @@ func newNode(cfg Config) *Node {
 	return &Node{
 		cfg: cfg, log: log, record: record, attempts: attempts.New(log), done: make(chan struct{}),
 		events:       events.New(cfg.Logger, cfg.Observers, cfg.SlowRequests),
+		wildcards:    newWildcards(cfg.Hooks),
 		memoryScarce: make(chan struct{}, 1),
 		counters:     new(stats.Counters), passwords: password.NewHasher(),
 		conflicts: conflicts{changed: make(chan struct{}, 1), others: map[uint64]foreignCluster{}},

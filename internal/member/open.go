@@ -20,8 +20,8 @@ import (
 // Open opens the member that cfg describes. The data directory is locked until the member is closed. If the
 // cluster does not exist yet, Open waits for the other members until ctx ends.
 //
-// Each attempt is a call of openMember. Open makes another attempt if the member needs a new identity, or must join
-// instead of forming a cluster.
+// Each attempt is a call of openMember. Open makes another attempt if the member needs a new identity, must join
+// instead of forming a cluster, or has got other network addresses while it waited for its cluster.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if env := testhooks.FromContext(ctx); env != nil {
 		files := cfg.Hooks.Files
@@ -52,6 +52,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 				return nil, err
 			}
 		case errors.Is(err, errNewID): // the attempt has saved a new ID in member.json
+		case errors.Is(err, errNewAddrs):
+			cfg.Logger.Info("the addresses of this machine have changed; searching for the cluster with the new ones")
 		case clusterExists && !cfg.JoinExisting:
 			// The other members have formed the cluster without this member. An operator may have
 			// added this member later, so try to join the cluster.
@@ -82,6 +84,10 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		}
 	}()
 	if err := n.initSecurity(); err != nil {
+		return nil, err
+	}
+	n.cfg.ClientAddrs, err = n.wildcards.replace(cfg.ClientAddrs...)
+	if err != nil {
 		return nil, err
 	}
 	peers := newPeerHandler(cfg.ElectionTimeout)
@@ -154,7 +160,10 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 	if id.ClusterID != 0 {
 		return id, members, nil
 	}
-	id, err = n.bootstrapCluster(ctx, id, peers)
+	err = n.wildcards.whileCurrent(ctx, n.cfg.ElectionTimeout, func(ctx context.Context) (err error) {
+		id, err = n.bootstrapCluster(ctx, id, peers)
+		return err
+	})
 	if err == nil && n.cfg.Heal {
 		// Save twice, so that the previous version of member.json also contains the cluster ID. If the file is damaged
 		// later, the member reads that version, and it cannot heal without the cluster ID.

@@ -31,16 +31,18 @@ type Network struct {
 	IPs func() []netip.Addr
 	// Route returns the address, as IP:PORT, at which the process at peer can reach the member.
 	Route func(peer string) []string
+	// Provisional contains the loopback addresses that the member uses only because the machine had no network at its start.
+	Provisional []netip.AddrPort
 }
 
 // MachineNetwork returns the [Network] of this machine for a member whose peer listener has the address listen. It returns nil
 // unless listen is a wildcard address, because a listener that is bound to one IP address cannot follow a change of the
 // machine's address.
-func MachineNetwork(listen net.Addr) *Network {
+func MachineNetwork(listen net.Addr, provisional []netip.AddrPort) *Network {
 	if tcp, ok := listen.(*net.TCPAddr); !ok || !tcp.IP.IsUnspecified() {
 		return nil
 	}
-	return &Network{IPs: machineIPs, Route: func(peer string) []string {
+	return &Network{IPs: machineIPs, Provisional: provisional, Route: func(peer string) []string {
 		addrs, _ := discovery.AdvertiseTo(listen.String(), peer) // after an error, the next round tries again
 		return addrs
 	}}
@@ -192,8 +194,8 @@ func (a *Addresses) learn(own, other *Card) {
 }
 
 // followMachine updates the addresses of this member after the IP address of the machine has changed. It replaces a configured
-// address only if the machine had that IP address at the start and no longer has it. Host names, and the addresses of a NAT or
-// a load balancer, are therefore never replaced.
+// address only if the machine had that IP address at the start and no longer has it, or if the address is in [Network.Provisional].
+// Host names, and the addresses of a NAT or a load balancer, are therefore never replaced.
 func (a *Addresses) followMachine(members []kv.Member) {
 	if a.network == nil {
 		return
@@ -203,7 +205,8 @@ func (a *Addresses) followMachine(members []kv.Member) {
 		for _, addr := range configured {
 			old, err := netip.ParseAddrPort(addr)
 			wasLocal := err == nil && slices.Contains(a.local, old.Addr())
-			if wasLocal && !slices.Contains(ips, old.Addr()) {
+			isLost := wasLocal && !slices.Contains(ips, old.Addr())
+			if isLost || slices.Contains(a.network.Provisional, old) {
 				ip, ok := a.replacement(members)
 				if !ok {
 					return current // the machine has lost its address, and has no new one yet

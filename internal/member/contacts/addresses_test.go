@@ -37,3 +37,20 @@ func TestMemberRefutesTheAddressOfItsCopy(t *testing.T) {
 		t.Errorf("%+v does not replace %+v", own, copied)
 	}
 }
+
+func TestLateNetworkReplacesProvisionalAddress(t *testing.T) {
+	route := "127.0.0.1:2380"
+	network := &Network{
+		IPs:         func() []netip.Addr { return []netip.Addr{netip.MustParseAddr("127.0.0.1")} },
+		Route:       func(string) []string { return []string{route} },
+		Provisional: []netip.AddrPort{netip.MustParseAddrPort(route)},
+	}
+	a := NewAddresses(kv.Member{ID: 1, PeerAddrs: []string{route}, ClientAddrs: []string{"127.0.0.1:2379"}}, 1, network, func(_, _ []string) {})
+	for _, route = range []string{"127.0.0.1:2380", "10.0.0.1:2380"} {
+		a.followMachine(nil)
+		want := []string{route, "127.0.0.1:2379"}
+		if got := slices.Concat(a.Own()); !slices.Equal(got, want) {
+			t.Errorf("addresses: %v, want %v", got, want)
+		}
+	}
+}

@@ -1,0 +1,102 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/discovery"
+)
+
+// wildcards replaces addresses such as 0.0.0.0:2379, to which other processes cannot connect, by the addresses of this machine. It
+// remembers the results, because they are wrong after a change of the network. Only the start of a member uses it.
+type wildcards struct {
+	advertise func(addr string) ([]string, error)
+	replaced  map[string][]string // by wildcard address
+}
+
+func newWildcards(h Hooks) wildcards {
+	w := wildcards{advertise: h.Advertise, replaced: map[string][]string{}}
+	if w.advertise == nil {
+		w.advertise = discovery.Advertise
+	}
+	return w
+}
+
+// replace returns addrs with the addresses of this machine in place of each wildcard address.
+func (w wildcards) replace(addrs ...string) (all []string, _ error) {
+	for _, addr := range addrs {
+		if _, _, err := net.SplitHostPort(addr); err != nil { // a URL or a socket file
+			all = append(all, addr)
+			continue
+		}
+		reachable, err := w.advertise(addr)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(reachable, addr) {
+			w.replaced[addr] = reachable
+		}
+		all = append(all, reachable...)
+	}
+	return all, nil
+}
+
+// provisional returns the loopback addresses that have replaced a wildcard address because the machine had no network.
+func (w wildcards) provisional() (addrs []netip.AddrPort) {
+	for _, replacements := range w.replaced {
+		for _, text := range replacements {
+			addr, err := netip.ParseAddrPort(text)
+			if err == nil && addr.Addr().IsLoopback() {
+				addrs = append(addrs, addr)
+			}
+		}
+	}
+	return addrs
+}
+
+// outdated reports whether a wildcard address would now get other replacements.
+func (w wildcards) outdated() bool {
+	for addr, old := range w.replaced {
+		current, err := w.advertise(addr)
+		if err != nil || len(current) == 0 {
+			continue // a new start would fail
+		}
+		if !slices.Equal(current, old) {
+			return true
+		}
+	}
+	return false
+}
+
+// errNewAddrs makes Open start again.
+var errNewAddrs = errors.New("the addresses of this machine have changed")
+
+// whileCurrent calls f, and checks the addresses of the machine once per interval. After a change, it cancels the context of f,
+// and returns errNewAddrs unless f still succeeds.
+func (w wildcards) whileCurrent(ctx context.Context, interval time.Duration, f func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	defer cancel(nil)
+	checking.Go(func() {
+		for ctx.Err() == nil {
+			select {
+			case <-ctx.Done():
+			case <-time.After(interval):
+				if w.outdated() {
+					cancel(errNewAddrs)
+				}
+			}
+		}
+	})
+	err := f(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), errNewAddrs) {
+		return errNewAddrs
+	}
+	return err
+}
