@@ -49,6 +49,7 @@ type Node struct {
 	log       *slog.Logger
 	id        kv.MemberID
 	healedAt  int64        // see memberfile.File
+	replayTo  uint64       // the commit index that was stored at the start
 	keys      *secret.Ring // nil without a cluster secret
 	peerTLS   *peertls.TLS // nil without TLS between members
 	wal       *wal.Log

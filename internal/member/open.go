@@ -132,6 +132,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.startServing(ctx, id, members, peers); err != nil {
 		return nil, err
 	}
+	n.awaitReplay(ctx)
 	if env := testhooks.FromContext(ctx); env != nil {
 		env.Member = hooks{Node: n}
 	}
@@ -202,6 +203,19 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 		return n.searchConflict(ctx)
 	}
 	return nil
+}
+
+// awaitReplay waits until the member has applied the committed entries of its own log, so that eventual reads find the keys from
+// before the restart. It needs no other member. If the wait fails, for example for lack of memory, checkHasData rejects these reads.
+func (n *Node) awaitReplay(ctx context.Context) {
+	if n.replica.WaitApplied(ctx, n.replayTo) != nil || !n.isOnlyVoter() {
+		return
+	}
+	// After a crash, acknowledged writes can follow the stored commit index. The only voter commits them when it elects itself. The wait
+	// has a limit, because a full disk prevents the election.
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.ElectionTimeout)
+	defer cancel()
+	_ = n.replica.WaitApplied(ctx, n.wal.LastIndex())
 }
 
 // commonLoops returns the loops that a member runs with and without peers. It also sets closing.repair.

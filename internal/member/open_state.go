@@ -95,6 +95,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.restoreError(id, err)
 	}
+	n.replayTo = n.replica.Status().Commit
 	n.machine.LimitRestore() // all further snapshots come from a leader
 	// Check the journal before it is registered for closing. Closing it can change the journal files that prove that log
 	// entries were lost.

@@ -136,8 +136,14 @@ func (n *Node) linearizableView(ctx context.Context) (machine.View, error) {
 	return n.machine.ViewAs(n.Caller(ctx)), nil
 }
 
-// checkHasData returns an error until n has the data of its cluster. An empty state would report all keys as missing.
+// errReplaying matches [kv.ErrNoLeader], so that clients use another member, and /livez does not cause another restart.
+var errReplaying = withCause(kv.ErrNoLeader, kv.Errorf(kv.Unavailable, "this member has not yet applied its log after a restart"))
+
+// checkHasData returns an error until n has the data of its cluster. An incomplete state would report existing keys as missing.
 func (n *Node) checkHasData() error {
+	if n.replica.Applied() < n.replayTo {
+		return errReplaying
+	}
 	if n.machine.Cluster() != 0 {
 		return nil
 	}

@@ -100,6 +100,9 @@ func (r *Replica) FailedAsLeader() bool {
 	return r.state.Load().FailedAsLeader(r.cfg.Now())
 }
 
+// Applied returns the index of the last applied entry. It is faster than Status.
+func (r *Replica) Applied() uint64 { return r.progress.applied.Load() }
+
 // Term returns the current term. It is faster than Status.
 func (r *Replica) Term() uint64 { return r.state.Load().Term }
 
