@@ -5,6 +5,7 @@ import (
 	"errors"
 	"iter"
 	"sync"
+	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
@@ -127,6 +128,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 // quickly.
 //
 // If the store is temporarily unavailable, Observe yields an error: the last leader may be outdated.
+// It notices an outage within five seconds plus the time limit of a read.
 // If the caller does not end the loop, Observe then continues. After any other error, and when ctx
 // ends, Observe ends.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
@@ -183,7 +185,12 @@ func (e *Election) oldest(ctx context.Context) (Leader, kv.Revision, error) {
 	}
 }
 
-// waitChange waits for a change of the leader's key or, without a leader, for a new candidate.
+// confirmInterval is the time without a change after which [Election.Observe] reads the leader again. Only this read detects an outage
+// through a network client, whose watch waits for another member without returning an error.
+const confirmInterval = 5 * time.Second
+
+// waitChange waits for a change of the leader's key or, without a leader, for a new candidate. It returns nil after confirmInterval
+// at the latest.
 func (e *Election) waitChange(ctx context.Context, leader Leader, at kv.Revision) error {
 	w := kv.WatchRequest{Key: []byte(leader.Key), Start: at + 1, RequireLeader: true}
 	if leader.Key == "" {
@@ -191,5 +198,14 @@ func (e *Election) waitChange(ctx context.Context, leader Leader, at kv.Revision
 		w.End = kv.Prefix(w.Key)
 		w.NoDelete = true
 	}
-	return waitEvent(ctx, e.store, w)
+	// A deadline would be sent to the server, which could then end the watch with an error just before this timer fires.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := time.AfterFunc(confirmInterval, cancel)
+	err := waitEvent(ctx, e.store, w)
+	hasExpired := !timer.Stop()
+	if hasExpired {
+		return nil
+	}
+	return err
 }

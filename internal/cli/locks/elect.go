@@ -129,6 +129,7 @@ type electResult struct {
 
 // watchElection prints each new leader until ctx ends or limit leaders were printed; 0 means no limit.
 func watchElection(ctx context.Context, printer *cmdutil.Printer, e *coord.Election, name string, limit int64) error {
+	var printed *coord.Leader
 	for leader, err := range e.Observe(ctx) {
 		switch {
 		case ctx.Err() != nil:
@@ -140,10 +141,13 @@ func watchElection(ctx context.Context, printer *cmdutil.Printer, e *coord.Elect
 			continue
 		case err != nil:
 			return err
+		case printed != nil && *printed == leader: // Observe repeats the leader after an outage
+			continue
 		}
 		if err := printLeader(printer, name, &leader); err != nil {
 			return err
 		}
+		printed = &leader
 		limit--
 		if limit == 0 {
 			if leader.Key == "" {
