@@ -16,6 +16,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/logtest"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -66,8 +67,9 @@ func within(t *testing.T, d time.Duration) context.Context {
 
 func TestEventualReadAfterRestart(t *testing.T) {
 	dir := t.TempDir()
-	for round := range 4 {
-		n, err := concord.Open(t.Context(), dir)
+	for round := range 5 {
+		env := new(testhooks.Environment)
+		n, err := concord.Open(testhooks.NewContext(t.Context(), env), dir, concord.Timing(0, time.Minute))
 		noError(t, err)
 		if round > 0 {
 			if _, err := n.Get(t.Context(), fmt.Sprint(round-1), kv.Eventual); err != nil {
@@ -76,20 +78,11 @@ func TestEventualReadAfterRestart(t *testing.T) {
 		}
 		_, err = n.Put(t.Context(), fmt.Sprint(round), "v")
 		noError(t, err)
+		if round%2 == 1 {
+			noError(t, env.Member.Kill()) // the commit index of the put is not stored
+		}
 		noError(t, n.Close())
 	}
-}
-
-func TestEventualReadAfterCrashOfTheOnlyVoter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := concordtest.Start(t, 1)
-		_, err := c.Node(0).Put(t.Context(), "k", "v")
-		noError(t, err)
-		c.Kill(0)
-		c.Restart(0)
-		_, err = c.Node(0).Get(t.Context(), "k", kv.Eventual)
-		noError(t, err)
-	})
 }
 
 func TestChangedWorkingDirectory(t *testing.T) {
