@@ -6,6 +6,9 @@
 // the next endpoint. It also retries writes, because each write has a request ID, by
 // which a Concord cluster executes it only once. etcd does not support request IDs; a
 // write that may have reached an etcd server is not retried.
+//
+// gRPC, which this package imports, adds the pages /debug/requests and /debug/events to [net/http.DefaultServeMux]. They respond
+// to callers on the same machine. The build tag grpcnotrace removes them.
 package client
 
 import (

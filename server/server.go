@@ -2,7 +2,21 @@
 // etcd's JSON gateway, Concord's HTTP API, and pages for health and metrics.
 // The server detects the protocol by the first bytes of a connection.
 //
-// Create a [Server] with [New] and call [Server.Run] once.
+// Create a [Server] with [New] and call [Server.Run] once. Here, node is the result of concord.Open:
+//
+//	s, err := server.New(node, node, server.Config{Addrs: []string{"127.0.0.1:2379"}})
+//	if err != nil {
+//		return err
+//	}
+//	return s.Run(ctx)
+//
+// # The default HTTP mux
+//
+// Serve the pages of your program with your own [http.ServeMux]. This package adds no route to [http.DefaultServeMux], but two of its
+// dependencies do when they are imported, and these routes need no token:
+//
+//   - Prometheus' client imports package expvar. Its page /debug/vars shows the command line and memory statistics to every caller.
+//   - gRPC adds /debug/requests and /debug/events, which respond to callers on the same machine. The build tag grpcnotrace removes them.
 package server
 
 import (

@@ -191,3 +191,26 @@ func TestCoreDependencies(t *testing.T) {
 		t.Errorf("package concord depends on %d packages from other modules, want at most %d:\n%s", len(others), maxDependencies, strings.Join(others, "\n"))
 	}
 }
+
+// Some packages add routes to http.DefaultServeMux when they are imported. The documentation of a public package must name the
+// routes that its dependencies force on a program.
+func TestDefaultMux(t *testing.T) {
+	routes := map[string]string{"net/http/pprof": "/debug/pprof", "expvar": "/debug/vars", "golang.org/x/net/trace": "/debug/requests"}
+	need.Long(t)
+	for dir, files := range loadRoot(t).packages() {
+		if !isPublicDir(dir) || files[0].syntax.Name.Name == "main" {
+			continue
+		}
+		for _, p := range list(t, "./"+dir) {
+			route := routes[p.ImportPath]
+			namesRoute := func(f *file) bool { return strings.Contains(f.syntax.Doc.Text(), route) }
+			if route != "" && !slices.ContainsFunc(files, namesRoute) {
+				t.Errorf("package %s adds %s to the default mux through %s; remove the dependency, or document it", dir, route, p.ImportPath)
+			}
+		}
+	}
+}
+
+func isPublicDir(dir string) bool {
+	return !slices.Contains(strings.Split(dir, "/"), "internal") && !inDirectory(dir, "test")
+}
