@@ -21,13 +21,13 @@ import (
 const Version = member.Version
 
 // ErrRemoved is returned when this member has left the cluster or was removed from it. Its data
-// directory cannot be used again. If the option [Cluster] is set, [Open] renames the old directory
+// directory cannot be used again. If the option [Cluster] is set, [Open] moves the old data aside
 // and joins the cluster with a new member ID.
 var ErrRemoved = member.ErrRemoved
 
 // ErrRemovedWhileAbsent is an [ErrRemoved] for a removal that no operator has requested: the autopilot has removed this member
 // after a long time without contact. To rejoin, call [Node.Close], and then call [Open] with the same arguments as before.
-// Open renames the old data directory, and joins the cluster with a new member ID.
+// Open moves the old data aside, and joins the cluster with a new member ID.
 var ErrRemovedWhileAbsent = member.ErrRemovedWhileAbsent
 
 // ErrLostEntries is the error with which a member stops if its Raft log lacks entries that it has acknowledged, for example
@@ -47,7 +47,14 @@ var ErrClusterConflict = member.ErrClusterConflict
 // return [kv.ErrClosed].
 //
 // A Node also has the methods of [Admin] and implements [kv.Cluster], so that it can
-// be passed to server.New.
+// be passed to server.New. Two further methods create the first access token, and do not check the rights of the caller:
+//
+//	Bootstrap(ctx context.Context, id kv.TokenID) (done bool, err error)
+//	EnsureRootToken(ctx context.Context, id kv.TokenID) error
+//
+// Bootstrap enables authentication and creates a token with the role root, unless authentication was ever configured before.
+// EnsureRootToken makes sure that the token exists, has the role root and does not expire. [kv.NewSecretToken] returns a new
+// token, and [kv.ParseSecretToken] its ID.
 type Node struct {
 	serverMethods
 	backupHandle
@@ -65,10 +72,16 @@ type (
 
 // Open opens the member whose data is in the directory dir, and creates the
 // directory if it does not exist. The directory is locked until the member is
-// closed. Each member needs its own directory.
+// closed. Each member needs its own directory. A relative path, also in an option, refers to the working directory at this call.
+//
+// The member leaves other files in dir alone. It uses names such as "wal", "snap" and "history", and the first call of Open fails
+// if one of them is taken.
+//
+// An option for a cluster, such as [Secret], is an error without the name of a [Cluster] or a list of [Peers].
 //
 // If the cluster does not exist yet, Open waits until enough members have started,
-// or until ctx ends. Open can return before the member is able to serve requests:
+// or until ctx ends. After a restart, Open waits until the member has applied its own log, so reads at the level [kv.Eventual]
+// find the earlier keys. Open can return before the member is able to serve other requests:
 // [Node.Ready] waits for that. After Open has returned, ctx has no effect.
 func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	cfg := newConfig(dir, opts)
@@ -102,7 +115,7 @@ func (n *Node) Ready(ctx context.Context) error { return n.member.Ready(ctx) }
 func (n *Node) Done() <-chan struct{} { return n.member.Done() }
 
 // Err returns the error that ended the member, such as a failed disk. It returns nil
-// while the member runs, and after Close.
+// while the member runs, even without a leader, and after Close. Use [Node.Ready] to test whether the member can serve requests.
 func (n *Node) Err() error { return n.member.Err() }
 
 // Close stops the member and releases its directory and ports. If the member is a voter and a learner is ready to replace it,
@@ -210,6 +223,9 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 
 // History returns the interface for reading the past changes of the cluster, with their time and author, and for configuring
 // how they are recorded. The recording is disabled by default; see [EnableHistory].
+//
+// This history is on disk. In contrast, the field History of [kv.ReadRules] sets how long old revisions stay in memory for
+// [Node.Range] and [Node.Watch].
 func (n *Node) History() kv.History { return n.member.History() }
 
 // Subscribe returns a subscription to the member's events with these names, or to all
@@ -231,7 +247,20 @@ func (n *Node) Capabilities() kv.Capabilities {
 func (n *Node) Admin() Admin { return n.member }
 
 // Admin contains the methods that manage a cluster: its members, users, access tokens, autopilot, alarms
-// and backups. [Node] implements it.
+// and backups. [Node] implements it. Package kv documents the methods, as in 'go doc kv.Cluster.Members':
+//
+//   - [kv.Cluster]: Status, Members, AddMember, PromoteMember, RemoveMember, UpdateMember, MoveLeader.
+//   - [kv.ClusterAdmin]: Overview, Follow, Leave.
+//   - [kv.AutopilotAdmin]: Autopilot, SetAutopilot.
+//   - [kv.ReadSettings]: ReadRules, ChangeReadRules.
+//   - [kv.Authorizer]: EnableAuth, DisableAuth, AuthStatus, Auth, CheckPassword, Authorize.
+//   - [kv.UserStore]: AddUser, User, Users, DeleteUser, SetPassword, GrantRole, RevokeRole.
+//   - [kv.RoleStore]: AddRole, AuthRole, AuthRoles, DeleteRole, GrantPermission, RevokePermission.
+//   - [kv.LoginTokenStore]: AddToken, TokenCaller, RevokeToken.
+//   - [kv.AccessTokenStore]: CreateToken, AccessTokens, RevokeAccessToken, Can.
+//   - [kv.AlarmAdmin]: Alarms, SetAlarm, Downgrade, SetDowngrade.
+//   - [kv.HealthReporter]: Conditions.
+//   - [kv.StatsReporter]: Figures.
 type Admin interface {
 	kv.Cluster
 	kv.ClusterAdmin

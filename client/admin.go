@@ -24,12 +24,13 @@ func (c *Client) ClusterMembers(ctx context.Context) (all []kv.Member, err error
 }
 
 // ClusterAdd adds a learner that has not started yet, and returns it with its ID. name can be empty. Each peer
-// address has the form host:port.
+// address has the form host:port. [Client.AddMember] uses etcd's API instead.
 func (c *Client) ClusterAdd(ctx context.Context, name string, peerAddrs []string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.AddMember, wire.NewMember{Name: name, PeerAddrs: peerAddrs}))
 }
 
 // ClusterPromote makes a learner a voter, and returns it. member is its name or its hexadecimal ID.
+// [Client.PromoteMember] uses etcd's API instead.
 func (c *Client) ClusterPromote(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.PromoteMember, wire.MemberRef{Member: member}))
 }

@@ -7,13 +7,29 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The JSON objects of GET /v1/cluster/backups, whose fields api/openapi.yaml describes. Later versions can add fields.
-type (
-	// BackupSchedule is the schedule of a cluster's automatic backups.
-	BackupSchedule = wire.BackupSchedule
-	// BackupMember describes whether a member can use the storage location of the scheduled backups.
-	BackupMember = wire.BackupMember
-)
+// BackupSchedule is the schedule of a cluster's automatic backups.
+//
+// Fields:
+//   - Destination string: A directory or an S3 URL; empty if the cluster stores no schedule.
+//   - Recipients []string: The public keys for which backups are encrypted.
+//   - IntervalMillis int64: The time between two full backups.
+//   - KeepAllMillis int64: The time for which every moment can be restored.
+//   - KeepDaily int: The number of days whose last full backup is kept.
+//   - KeepWeekly int
+//   - KeepMonthly int
+//   - KeepForever bool: Whether no backup is ever deleted.
+//   - Paused bool: Whether the schedule waits for a confirmation after a restore or a recovery.
+//   - Members []BackupMember
+type BackupSchedule = wire.BackupSchedule
+
+// BackupMember describes whether a member can use the storage location of the scheduled backups.
+//
+// Fields:
+//   - Name string
+//   - Test string: unknown: the member does not respond. One of: passed, failed, pending, unknown.
+//   - Error string: The reason why the test has failed.
+//   - OwnDestination string: The setting backup-to of the member.
+type BackupMember = wire.BackupMember
 
 // BackupSchedule returns the stored backup schedule. For each member, the result also reports whether that member can use the storage
 // location of the backups.

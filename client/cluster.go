@@ -85,7 +85,7 @@ func (c *Client) Members(ctx context.Context) ([]kv.Member, error) {
 }
 
 // AddMember adds a member with the given peer addresses. The cluster chooses its ID.
-// The member sets its name and client addresses when it starts.
+// The member sets its name and client addresses when it starts. The call uses etcd's API; see also [Client.ClusterAdd].
 func (c *Client) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) {
 	if m.ID != 0 {
 		return kv.Member{}, kv.Errorf(kv.Unsupported, "a client request must not set the ID of a new member: %w", kv.ErrUnsupported)
@@ -99,6 +99,7 @@ func (c *Client) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) 
 }
 
 // PromoteMember makes a learner a voter. The learner must have caught up with the leader.
+// The call uses etcd's API; see also [Client.ClusterPromote].
 func (c *Client) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	req := &pb.MemberPromoteRequest{ID: uint64(id)}
 	_, err := call(ctx, c, neverRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberPromote, req))

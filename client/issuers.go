@@ -10,18 +10,126 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The types for external identities.
-type (
-	Issuers        = wire.Issuers
-	Issuer         = wire.Issuer
-	IssuerSettings = wire.IssuerSettings
-	IssuerRule     = wire.IssuerRule
-	RuleSettings   = wire.RuleSettings
-	IssuerLogin    = wire.IssuerLogin
-	IssuerLogins   = wire.IssuerLogins
-	JWTResult      = wire.JWTResult
-	ExternalLogin  = wire.ExternalLogin
-)
+// Issuers lists the trusted OpenID Connect issuers and their rules.
+//
+// Fields:
+//   - Issuers []Issuer
+//   - Rules []IssuerRule
+type Issuers = wire.Issuers
+
+// Issuer is a trusted OpenID Connect issuer.
+//
+// Fields:
+//   - Name string
+//   - IssuerSettings IssuerSettings (embedded)
+//   - TokenURL string
+//   - Keys int: The number of stored signing keys.
+//   - Problem string: The error of this member's last request for the keys.
+type Issuer = wire.Issuer
+
+// IssuerSettings describes an OpenID Connect issuer; see [Client.SetIssuer].
+//
+// Fields:
+//   - URL string: The claim iss of its JWTs. Omit it only with kubernetes.
+//   - Audience string: The claim aud must contain it. With browser, it is the client ID.
+//   - Browser bool: People log in with a browser. Members then accept no JWT directly.
+//   - Scopes string: Scopes in addition to openid and email, separated by spaces.
+//   - Kubernetes bool: The issuer is the Kubernetes cluster in which the members run.
+//   - KeysURL string: The address of the signing keys; default: from the discovery document.
+//   - CA string: Certificates in PEM that replace the authorities of the system.
+type IssuerSettings = wire.IssuerSettings
+
+// IssuerRule is a rule that [Client.SetIssuerRule] has stored.
+//
+// Fields:
+//   - Name string
+//   - RuleSettings RuleSettings (embedded)
+//   - Logins int
+type IssuerRule = wire.IssuerRule
+
+// RuleSettings grants roles to the JWTs that meet all conditions.
+//
+// Fields:
+//   - Issuer string
+//   - Claims []string: Conditions of the form CLAIM=PATTERN, in which * stands for any text.
+//   - Roles []string
+//   - TTLMillis int64: The lifetime of a login; default: one hour, or eight with a browser.
+type RuleSettings = wire.RuleSettings
+
+// IssuerLogin is an active login of a person or workload through an OpenID Connect issuer.
+//
+// Fields:
+//   - ID string
+//   - Name string: The name of the caller in the history.
+//   - Rules []string: The rules that have matched.
+//   - ExpiresAt time.Time
+type IssuerLogin = wire.IssuerLogin
+
+// IssuerLogins is the result of [Client.IssuerLogins].
+//
+// Fields:
+//   - Logins []IssuerLogin
+//   - More bool: The list is incomplete.
+type IssuerLogins = wire.IssuerLogins
+
+// JWTResult explains which access a JWT would get; see [Client.CanJWT].
+//
+// Fields:
+//   - AccessResult AccessResult (embedded)
+//   - Name string: The name of the caller, if the JWT is valid.
+//   - Refused string: The error of a login with this JWT.
+//   - Details []string: The result of each rule or, for an invalid JWT, the trusted issuers.
+type JWTResult = wire.JWTResult
+
+// AccessResult is the part of a [JWTResult] that explains why an access is allowed or denied.
+//
+// Fields:
+//   - Allowed bool
+//   - Because string: One of: authentication is off, role root, permissions, no permission, unknown user or token.
+//   - Rules []AccessRule: The permissions that together allow the access.
+//   - Missing *AccessPermission: The first key without permission; null if the access is allowed.
+//   - Header ResponseHeader (embedded)
+type AccessResult = wire.AccessResult
+
+// AccessRule is a permission of a role in an [AccessResult].
+//
+// Fields:
+//   - Role string: Empty for a permission of the token itself.
+//   - Permission AccessPermission (embedded)
+type AccessRule = wire.Rule
+
+// AccessPermission is a permission in an [AccessResult].
+//
+// Fields:
+//   - Access string: One of: read, write, readwrite.
+//   - Keys AccessKeys (embedded)
+type AccessPermission = wire.Permission
+
+// AccessKeys selects the keys of an [AccessPermission].
+//
+// Fields:
+//   - Key *string
+//   - KeyBase64 string
+//   - End *string
+//   - EndBase64 string
+//   - Prefix *string: An empty prefix means all keys.
+//   - PrefixBase64 string
+type AccessKeys = wire.Keys
+
+// ResponseHeader describes the state of the store at a response of the HTTP API.
+//
+// Fields:
+//   - Revision kv.Revision: The revision of the store in this response.
+//   - Time kv.Time: The cluster time of this revision. In milliseconds.
+type ResponseHeader = wire.Header
+
+// ExternalLogin contains the token that the cluster has issued after an OpenID Connect login.
+//
+// Fields:
+//   - Token string
+//   - Name string: The name of the caller in the history.
+//   - TTLMillis int64
+type ExternalLogin = wire.ExternalLogin
 
 // Issuers returns the trusted OpenID Connect issuers and their rules. The methods that change issuers or rules return the same list,
 // after the change.

@@ -33,5 +33,5 @@ func (c *Client) Ready(ctx context.Context) error {
 func (c *Client) Done() <-chan struct{} { return c.ctx.Done() }
 
 // Err returns nil. It exists for programs that also use an embedded member, which can end with an error. A
-// client reconnects after errors, and ends only when it is closed.
+// client reconnects after errors, and ends only when it is closed. Use [Client.Ready] to test whether the cluster is available.
 func (c *Client) Err() error { return nil }

@@ -8,7 +8,11 @@
 // Most programs need only [Put], [Get] and [Delete], which accept strings and byte
 // slices. [KV] has the complete interface: [Range] reads several keys, [Txn]
 // combines comparisons ([Compare]) and operations ([Op]). [Prefix] returns the end
-// of the range of all keys with a prefix.
+// of the range of all keys with a prefix:
+//
+//	_, err := kv.Put(ctx, store, "app/port", "80")
+//	port, err := kv.Get(ctx, store, "app/port", kv.Strong)
+//	all, err := store.Range(ctx, kv.Range{Key: []byte("app/"), End: kv.Prefix([]byte("app/"))})
 //
 // # Watches
 //
@@ -41,4 +45,12 @@
 // [Cluster] changes the membership. A member also implements [ClusterAdmin],
 // [AutopilotAdmin], [AlarmAdmin], [ReadSettings], [HealthReporter] and
 // [StatsReporter]. [Overview] describes all members, and [Health] summarizes it.
+//
+// # Names that only servers need
+//
+// A program that uses a store can ignore these names:
+//   - The functions of a member: [Capabilities], [CapabilitiesOf], [StoreView].
+//   - Callers: [WithCaller], [WithoutCaller], [CallerOf], [Authorizer], [LoginTokenStore].
+//   - Watches without goroutines: [CallbackWatcher], [CallbackWatch], [WatchHandler], [SharedWatchHandler].
+//   - Statistics: [ServerStats], [ServerStatsSink], [MemoryReporter], [DurationRecorder].
 package kv

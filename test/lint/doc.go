@@ -4,3 +4,5 @@
 //
 //	go test ./test/lint
 package lint
+
+//go:generate go test -run TestAliasesShowTheirFields . -update
