@@ -22,7 +22,7 @@ func TestSignalsReportAnOutage(t *testing.T) {
 	cluster := concordtest.Start(t, 3)
 	cluster.WaitReady()
 	addr, _ := serveCluster(t, cluster.Node(2), cluster.Node(2), server.Config{})
-	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: 3 * time.Second})
+	c := open(t, client.Config{Endpoints: []string{addr}})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	binding, err := config.BindJSON(ctx, c, "port", 1)

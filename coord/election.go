@@ -128,7 +128,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 // quickly.
 //
 // If the store is temporarily unavailable, Observe yields an error: the last leader may be outdated.
-// It notices an outage within five seconds plus the time limit of a read.
+// It notices an outage within about ten seconds.
 // If the caller does not end the loop, Observe then continues. After any other error, and when ctx
 // ends, Observe ends.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
@@ -136,7 +136,7 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 		var last Leader
 		upToDate := false // the caller has received last, and no error after it
 		for ctx.Err() == nil {
-			leader, at, err := e.oldest(ctx)
+			leader, at, err := e.oldestInTime(ctx)
 			if err == nil {
 				if !upToDate || leader != last {
 					last = leader
@@ -188,6 +188,14 @@ func (e *Election) oldest(ctx context.Context) (Leader, kv.Revision, error) {
 // confirmInterval is the time without a change after which [Election.Observe] reads the leader again. Only this read detects an outage
 // through a network client, whose watch waits for another member without returning an error.
 const confirmInterval = 5 * time.Second
+
+// oldestInTime is like oldest, but waits at most for confirmInterval. A network client would otherwise repeat the read silently until
+// the deadline of ctx.
+func (e *Election) oldestInTime(ctx context.Context) (Leader, kv.Revision, error) {
+	ctx, cancel := context.WithTimeout(ctx, confirmInterval)
+	defer cancel()
+	return e.oldest(ctx)
+}
 
 // waitChange waits for a change of the leader's key or, without a leader, for a new candidate. It returns nil after confirmInterval
 // at the latest.
