@@ -247,7 +247,7 @@ func TestMissingPeersAreNamed(t *testing.T) {
 	c := newTestCluster(t, 2)
 	c.openAll()
 	c.close(0)
-	c.start(0, func(c *Config) { c.Peers = nil })
+	c.start(0, func(c *Config) { c.Peers, c.PeerAddr, c.PeerListener = nil, "", nil })
 	poll.Until(t, "the advice names the flag", func() bool { return strings.Contains(c.nodes[0].Conditions()[0].Next, "--peers") })
 }
 

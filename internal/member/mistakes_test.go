@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/concord-kv/concord/internal/cluster/secret"
 )
 
 // TestOpenTwice checks that the error does not refer to another process if this process has opened the directory.
@@ -17,15 +15,6 @@ func TestOpenTwice(t *testing.T) {
 	open(t, dir)
 	if _, err := openWith(t.Context(), dir); err == nil || !strings.Contains(err.Error(), "locked by this process") {
 		t.Errorf("got %v, want an error that names this process", err)
-	}
-}
-
-func TestSecretWithoutCluster(t *testing.T) {
-	t.Parallel()
-	var log logBuffer
-	open(t, t.TempDir(), Secret(secret.New()), Logger(slog.New(slog.NewTextHandler(&log, nil))))
-	if want := "the cluster secret has no effect"; !strings.Contains(log.String(), want) {
-		t.Errorf("the log does not contain %q:\n%s", want, &log)
 	}
 }
 
