@@ -22,7 +22,7 @@ import (
 func (n *Node) newAccess() *access.Access {
 	return access.New(access.Host{
 		Machine: n.machine, Events: n.events, Log: n.log, Passwords: n.passwords, ElectionTimeout: n.cfg.ElectionTimeout,
-		Barrier: n.barrier, Propose: n.proposeHeader, ProposeInConflict: n.propose, ProposeObserved: n.headerCall, Put: n.Put, Range: n.Range,
+		Barrier: n.barrier, Propose: n.proposeHeader, ProposeInConflict: n.propose, ProposeObserved: n.headerCall, Put: n.Put,
 		Records: func(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
 			return n.journal.Records(ctx, q) // the journal is created later
 		},

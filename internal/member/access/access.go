@@ -33,7 +33,6 @@ type Host struct {
 	// ProposeObserved is like Propose, and reports the operation to the observers.
 	ProposeObserved func(_ context.Context, _ observe.Op, encode func([]byte) []byte) (kv.Header, error)
 	Put             func(ctx context.Context, key, value string, opts ...kv.PutOption) (kv.PutResult, error)
-	Range           func(context.Context, kv.Range) (kv.RangeResult, error)
 	// Records reads the history with the rights of the caller.
 	Records func(context.Context, kv.HistoryQuery) (kv.HistoryPage, error)
 }

@@ -60,6 +60,22 @@ func (a *Access) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Heade
 	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
 }
 
+// checkRootRemains returns [kv.ErrLastRoot] if the revocation or suspension of a token would lock all administrators out.
+func (a *Access) checkRootRemains(ctx context.Context, id kv.TokenID) error {
+	var caller auth.Subject
+	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
+		caller = s
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if caller.IsRoot() && !tables.LeavesUsableRoot(id, &caller) { // the state machine denies other callers
+		return kv.ErrLastRoot
+	}
+	return nil
+}
+
 // recordRevocation records the revocation of a root token that never expires, by writing the key [revokedkey.Of]. It does
 // nothing for other tokens, or if the caller may not revoke the token. It must run before the revocation, because a crash
 // could otherwise leave a revoked token without the key. Writing the key early is safe: it has no effect while the token
@@ -78,8 +94,9 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	if !permitted || !isPermanentRoot {
 		return nil
 	}
-	own, cancel := withoutCaller(ctx)
+	own, cancel := context.WithCancel(context.Background()) // without the caller and the request ID in ctx
 	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
 	_, err = a.host.Put(own, revokedkey.Of(id), "")
 	if err == nil || kv.CodeOf(err) == kv.Unavailable {
 		return err

@@ -214,28 +214,22 @@ func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
 	return slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != excluded && a.isPermanentRoot() })
 }
 
-// OtherRootTokens returns the permanent root tokens that remain if the caller by revokes or suspends the access token id. needed is
-// true if the member must ensure that one of them remains, because otherwise nobody could log in as root.
+// LeavesUsableRoot reports whether a login as root remains possible after the access token id is revoked or suspended. The argument by
+// is the caller that requests this change.
 //
-// This rule is stricter than hasPermanentRoot, the rule of the state machine. hasPermanentRoot also accepts the user
+// LeavesUsableRoot is stricter than hasPermanentRoot, the rule of the state machine. hasPermanentRoot also accepts the user
 // root without a password, although that user can log in only with a client certificate. If the servers accept no
 // certificates, the operator would lose root access. A member cannot know whether the servers accept certificates, unless the
 // caller has just authenticated as a user.
-func (t *Tables) OtherRootTokens(id kv.TokenID, by *Subject) (others []kv.TokenID, needed bool) {
+func (t *Tables) LeavesUsableRoot(id kv.TokenID, by *Subject) bool {
 	ended := t.findAccessToken(id)
 	embedded := by.tables == nil
 	endsPermanentRoot := ended != nil && ended.isPermanentRoot()
-	userCanLogIn := by.IsUser() || slices.ContainsFunc(t.users, func(u *user) bool { return u.grants.root && u.hash != "" })
-	if !endsPermanentRoot || embedded || userCanLogIn {
-		return nil, false
+	if !endsPermanentRoot || embedded || by.IsUser() {
+		return true
 	}
-	for _, a := range t.accessTokens.list {
-		if a != ended && a.isPermanentRoot() {
-			others = append(others, a.id)
-		}
-	}
-	machineKeepsOne := len(others) > 0 && !t.UserIsRoot(kv.RootName)
-	return others, !machineKeepsOne
+	return slices.ContainsFunc(t.users, func(u *user) bool { return u.grants.root && u.hash != "" }) ||
+		slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != ended && a.isPermanentRoot() })
 }
 
 func (a *accessToken) isPermanentRoot() bool {
