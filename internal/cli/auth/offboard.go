@@ -30,7 +30,8 @@ was created with a credential that --keep or --keep-before keeps also remains.
 
 The command first lists the credentials, and asks for confirmation on a terminal. It keeps
 the tokens of current members, your own credential, and the last root credential. It lists
-the credentials of unknown origin, and does not change them.`
+the credentials of unknown origin, and does not change them. It fails if it would have to delete
+a rule that your own login uses.`
 
 func newOffboardCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)

@@ -90,6 +90,13 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 	if endedRoot >= 0 && !r.DryRun && !o.Caller.IsRoot() {
 		return nil, fmt.Errorf("only root can end %q, which has the role root: %w", steps[endedRoot].Credential, kv.ErrPermissionDenied)
 	}
+	// Do not keep the rule for the sake of the caller, because everyone else who matches it would also keep their access.
+	ownRule := slices.IndexFunc(steps, func(s auth.Step) bool { return s.EndsCaller })
+	if ownRule >= 0 && !r.DryRun {
+		return nil, kv.Errorf(kv.FailedPrecondition, "the lockout is incomplete: it must delete %q, which your login uses; %s; "+
+			"repeat the request with another credential, such as that of a member, or delete the rule, log in again and repeat it; "+
+			"if you trust the rule and all its users, name it as a credential to keep", steps[ownRule].Credential, outcome)
+	}
 	return steps, err
 }
 

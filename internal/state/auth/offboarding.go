@@ -32,6 +32,9 @@ type Step struct {
 	// Old is true if the offboarding is limited to recent credentials, and leaves this credential valid because of its age. This happens if
 	// the credential or one of its creators is not in [Offboarding.Changed].
 	Old bool
+	// EndsCaller is true if this step deletes a rule that the caller's own login has matched. That ends the login, so this caller cannot
+	// complete the offboarding.
+	EndsCaller bool
 }
 
 // Offboarding selects the credentials of a person or machine whose access must end. A name without a prefix such as "user:"
@@ -120,7 +123,14 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 		credential := own[len(own)-1]
 		keep(steps, []string{credential, trust.Identity(credential)}, "this request uses it")
 	}
-	keep(steps, o.Caller.ruleNames(), "this request uses it")
+	ownRules := o.Caller.ruleNames()
+	for i := range steps {
+		s := &steps[i]
+		if s.Ends() && slices.Contains(ownRules, s.Credential) {
+			s.EndsCaller = true
+			s.Reason += "; your login uses it, so the request needs another credential"
+		}
+	}
 	t.keepLastRoot(steps)
 	steps = slices.DeleteFunc(steps, func(s Step) bool { return s.Action == "" })
 	slices.SortFunc(steps, func(a, b Step) int { return strings.Compare(a.Credential, b.Credential) })
@@ -167,11 +177,10 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 // matters because an attacker who has changed an issuer may have logged in with forged JWTs, even if the rule itself is trustworthy.
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
-// keptCredentials returns the names of the credentials that the offboarding must not revoke: those in o.Keep that exist. If o.Caller has
-// logged in with a JWT, the result also contains the login rules that this JWT has matched.
+// keptCredentials returns the names of the credentials that the offboarding must not revoke: those in o.Keep that exist.
 func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	kept, find := map[string]bool{}, t.tokenFinder()
-	for _, name := range slices.Concat(o.Keep, o.Caller.ruleNames()) {
+	for _, name := range o.Keep {
 		for _, entry := range t.lineageEntries(name) {
 			user, isUser := strings.CutPrefix(entry, userPrefix)
 			userExists := isUser && t.findUser([]byte(user)) != nil
