@@ -34,7 +34,8 @@ const resolveManagedConflict = "stop all members whose data is not needed, delet
 // other. Both clusters show this text. It does not suggest --rejoin for the original members: those that were stopped during
 // the conflict have not recorded it, so they would ignore --rejoin and elect a leader.
 const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
-	"(option Rejoin); to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
+	"(option Rejoin), or, if they are gone, restart one old member with --keep-data (option KeepData); " +
+	"to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
 	"recovered cluster as new members; " +
 	"if the old members are gone and writes are still rejected, restart one recovered member with --keep-data (option KeepData)"
 

@@ -4,27 +4,40 @@ import (
 	"context"
 	"sync"
 
+	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/member/doctor"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/kv"
 )
 
 func (n *Node) newDoctor() *doctor.Doctor {
-	// gossip retains the last gossip address of each member, because discovery forgets a process whose port is closed.
-	var gossip sync.Map
+	var gossip gossipAddrs
 	return doctor.New(doctor.Host{
 		ID: n.id, Name: n.cfg.Name, Dir: n.absoluteDir(), ElectionTimeout: n.cfg.ElectionTimeout, SlowRequest: n.cfg.SlowRequests,
 		Machine: n.machine, Transport: n.transport, Reports: n.Reporter, Access: n.Access, Watches: n.watches, Events: n.events,
 		Peers: n.peerClient(), Log: n.log, Store: localReader{Node: n}, Attempts: n.attempts,
 		GossipAddr: func(id kv.MemberID) string {
-			if n.discovery != nil {
-				for _, p := range n.discovery.Processes() {
-					gossip.Store(kv.MemberID(p.ID), p.GossipAddr)
-				}
+			if n.discovery == nil {
+				return ""
 			}
-			addr, _ := gossip.LoadOrStore(id, "")
-			return addr.(string)
+			return gossip.of(kv.Member{ID: id, PeerAddrs: n.listedAddrs(id)}, n.discovery.Processes())
 		},
 	}, n.record)
+}
+
+// gossipAddrs retains the last gossip address of each member, because discovery forgets a process whose port is closed.
+type gossipAddrs struct{ byMember sync.Map }
+
+// of returns the gossip address of m, or "". It ignores a process that has the ID of m but none of its peer addresses, because that
+// process runs on a copy of the data directory.
+func (g *gossipAddrs) of(m kv.Member, discovered []discovery.Process) string {
+	for _, p := range discovered {
+		if kv.MemberID(p.ID) == m.ID && membership.SharesAddr(m, kv.Member{PeerAddrs: p.PeerAddrs}) {
+			g.byMember.Store(m.ID, p.GossipAddr)
+		}
+	}
+	addr, _ := g.byMember.LoadOrStore(m.ID, "")
+	return addr.(string)
 }
 
 // localReader reads the local state. Its reads are not reported to observers.

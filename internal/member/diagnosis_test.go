@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
@@ -52,4 +53,15 @@ func TestFailingTasksAreFindings(t *testing.T) {
 	poll.Until(t, "the doctor names both tasks", func() bool { return slices.Equal(failing(), []string{"compaction", "expiry"}) })
 	refuses.Store(false)
 	poll.Until(t, "the findings have ended", func() bool { return len(failing()) == 0 })
+}
+
+func TestGossipAddressOfACopyIsIgnored(t *testing.T) {
+	var gossip gossipAddrs
+	m := kv.Member{ID: 3, PeerAddrs: []string{"original:2380"}}
+	for _, host := range []string{"original", "copy"} {
+		a := discovery.Announcement{ID: 3, PeerAddrs: []string{host + ":2380"}, GossipAddr: host + ":7946"}
+		if got := gossip.of(m, []discovery.Process{{Announcement: a}}); got != "original:7946" {
+			t.Errorf("after the announcement of the %s: got %q, want the address of the original", host, got)
+		}
+	}
 }

@@ -53,6 +53,7 @@ var effects = map[string]struct{ member, cluster string }{
 // problem has occurred. The most serious cause is first, and its symptoms follow it. In an input value that comes from a [Record],
 // the field Millis is the duration of that one occurrence.
 func summarize(all []kv.Finding) []kv.Finding {
+	all = shareConflicts(all)
 	periods := map[problem][]period{}
 	for _, f := range all {
 		if f.Began != 0 {
@@ -80,6 +81,32 @@ func summarize(all []kv.Finding) []kv.Finding {
 		groups[i] = append(groups[i], f)
 	}
 	return append([]kv.Finding{}, slices.Concat(groups...)...)
+}
+
+// shareConflicts gives all findings about the same conflict between clusters the same subject, so that they count as one problem. This
+// subject lists the members that report the conflict.
+func shareConflicts(all []kv.Finding) []kv.Finding {
+	byReason := map[string][]*kv.Finding{}
+	all = slices.Clone(all)
+	for i, f := range all {
+		if f.Kind == "cluster_conflict" {
+			reason := strings.TrimPrefix(shorten(f.Problem), f.Subject+": ")
+			byReason[reason] = append(byReason[reason], &all[i])
+		}
+	}
+	for reason, findings := range byReason { // the order has no effect
+		var members []string
+		for _, f := range findings {
+			members = append(members, f.Subject)
+		}
+		slices.Sort(members)
+		subject := strings.Join(slices.Compact(members), ", ")
+		for _, f := range findings {
+			f.Subject = subject
+			f.Problem = subject + ": " + reason
+		}
+	}
+	return all
 }
 
 // join combines the periods that overlap, because several members record the same problem.

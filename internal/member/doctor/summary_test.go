@@ -137,3 +137,16 @@ func TestLackOfCPUBlamesNoDiskOrLink(t *testing.T) {
 		}
 	}
 }
+
+func TestOneConflictIsOneFinding(t *testing.T) {
+	conflict := func(member, text string) kv.Finding {
+		return kv.NewFinding("cluster_conflict", member, member+": "+text, "")
+	}
+	var got []string
+	for _, f := range summarize([]kv.Finding{conflict("n2", "a"), conflict("n1", "a"), conflict("n2", "a"), conflict("n3", "b")}) {
+		got = append(got, f.Problem)
+	}
+	if want := []string{"n1, n2: a", "n3: b"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
