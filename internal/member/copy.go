@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,17 +9,26 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/contacts"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/reports"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
 )
 
 // A process on a copy of a member's data directory would vote a second time with the same ID. A starting member therefore
 // searches for its original. The search finds nothing while the original restarts, and the copy would then run like a
 // member that has moved. A copy that has found its original once therefore records this in its directory.
+//
+// The original may have received a new ID since the copy was made. The copy then looks like a removed member, and would join
+// the original's cluster. A member therefore also searches for its name before it joins again without an operator.
 
 // originalRuns reports whether a process with the ID of this member responds at its previous address.
 func (n *Node) originalRuns(ctx context.Context) bool {
@@ -48,13 +58,85 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 		}
 		return r.Status.Report.Member == n.id && r.Status.Report.Cluster == n.machine.Cluster()
 	}
-	var r contactMessage
-	if err := n.callPeer(ctx, addr, contactMessage{Card: new(contacts.Card)}, &r); err != nil || r.Card == nil {
+	card := n.cardAt(ctx, addr)
+	if card == nil {
 		return false
 	}
-	sameMember := r.Card.Member == n.id && r.Card.Cluster == n.machine.Cluster()
-	sameHistory := lastRecovery(r.Card.Recoveries) == lastRecovery(n.histories.Recoveries())
+	sameMember := card.Member == n.id && card.Cluster == n.machine.Cluster()
+	sameHistory := lastRecovery(card.Recoveries) == lastRecovery(n.histories.Recoveries())
 	return sameMember && sameHistory
+}
+
+// cardAt asks the member at addr to describe itself. It returns nil if no member responds.
+func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
+	var r contactMessage
+	if err := n.callPeer(ctx, addr, contactMessage{Card: new(contacts.Card)}, &r); err != nil {
+		return nil
+	}
+	return r.Card
+}
+
+// successorRuns reports whether a member of the same cluster responds at this member's previous address, and has the name with
+// which this member would join again. The parameter next is the identity of this member after it has discarded its data.
+func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool {
+	n := s.node
+	name := cmp.Or(n.cfg.Name, next.Name)
+	if name == "" {
+		l, err := n.peerListener()
+		if err != nil {
+			return false // the join reports this error
+		}
+		name = defaultName(l.Addr())
+	}
+	addrs := n.storedAddrs(kv.MemberID(s.facts.File.ID))
+	if len(addrs) == 0 { // the previous address is lost, so ask all known members
+		addrs = next.RejoinAt
+	}
+	if n.transport == nil {
+		n.transport = n.newTransport(memberfile.File{ID: membership.RandomID()}, nil, nil) // for calls only
+		defer func() { n.transport = nil }()
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	var found atomic.Bool
+	var group sync.WaitGroup
+	for _, addr := range addrs {
+		if slices.Contains(n.memberEntry().PeerAddrs, addr) {
+			continue
+		}
+		group.Go(func() {
+			card := n.cardAt(ctx, addr)
+			if card != nil && card.Name == name && uint64(card.Cluster) == s.facts.File.ClusterID {
+				found.Store(true)
+			}
+		})
+	}
+	group.Wait()
+	return found.Load()
+}
+
+// storedAddrs returns the peer addresses of a member from the newest readable snapshot that lists it, or nil.
+func (n *Node) storedAddrs(id kv.MemberID) []string {
+	snapshots, err := snapshot.Open(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "snap"), snapshot.Options{})
+	if err != nil {
+		return nil
+	}
+	decoder := machine.New(machine.Options{ProgramLevel: n.cfg.level()})
+	defer decoder.Close()
+	for _, meta := range snapshots.List() {
+		r, err := snapshots.Open(meta.Index)
+		if err != nil {
+			continue
+		}
+		members, _ := decoder.SnapshotMembers(r) // after an error, an older snapshot is tried
+		_ = r.Close()                            // nothing was written
+		for _, m := range members {
+			if m.ID == id {
+				return m.PeerAddrs
+			}
+		}
+	}
+	return nil
 }
 
 // copyMark returns the path of the marker file which records that this data directory is a copy. The file name contains the

@@ -2,14 +2,20 @@ package member
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/start"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // image returns a copy of the data directory of a closed member.
@@ -79,4 +85,85 @@ func TestCopyOfSingleMemberDoesNotStart(t *testing.T) {
 	original.close(0)
 	clone.open(0)
 	clone.put(0, "moved")
+}
+
+// The original has received a new ID since the copy was made, so the copy would join as a further member.
+func TestOldCopyDoesNotJoin(t *testing.T) {
+	t.Parallel()
+	f := newDiscoveryCluster(t, 4, 3)
+	f.open(0, 1, 2)
+	f.waitPut(2, true)
+	settings := f.nodes[0].Settings()
+	settings.Autopilot = false // the old ID remains in the member list, so the cluster permits it to heal
+	eventually(t, func() error { return f.nodes[0].SetSettings(t.Context(), settings) })
+	f.close(2)
+	old := &testCluster{t: t, dirs: []string{filepath.Join(t.TempDir(), "old")}}
+	checkErr(t, "move", os.Rename(f.dirs[2], old.dirs[0]), nil)
+	f.open(2)
+
+	remove := func(dir string, rejoinAt []string) error {
+		facts, _, err := start.Inspect(vfs.OS(), dir)
+		facts.File.Left = true
+		facts.File.RejoinAt = rejoinAt
+		return errors.Join(err, memberfile.Save(vfs.OS(), dir, facts.File))
+	}
+	for name, prepare := range map[string]func(dir string) error{
+		"removed":  func(dir string) error { return remove(dir, nil) },
+		"absent":   func(dir string) error { return remove(dir, f.addrs[:2]) },
+		"lost log": func(dir string) error { return os.RemoveAll(filepath.Join(dir, "wal")) },
+		"lost log and snapshots": func(dir string) error {
+			return errors.Join(os.RemoveAll(filepath.Join(dir, "wal")), os.RemoveAll(filepath.Join(dir, "snap")))
+		},
+	} {
+		f.dirs[3] = old.image(0)
+		checkErr(t, name, prepare(f.dirs[3]), nil)
+		var err error
+		f.nodes[3], err = f.tryOpen(t.Context(), 3, Name("n3"), withHealing)
+		f.close(3)
+		if !errors.Is(err, errCopy) {
+			t.Errorf("%s: the start returns %v, want %v", name, err, errCopy)
+		}
+	}
+}
+
+// A default name contains the port, so each member finds its former name at its former address.
+func TestMembersThatLeftJoinOnSwappedPorts(t *testing.T) {
+	t.Parallel()
+	for name, opts := range map[string][]Option{"configured names": nil, "default names": {func(c *Config) { c.Name = "" }}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newDiscoveryCluster(t, 3, 1)
+			f.open(0)
+			for i := 1; i <= 2; i++ {
+				f.openMember(i, opts...)
+				checkErr(t, "wait", f.nodes[i].Ready(t.Context()), nil)
+				eventually(t, func() error { return f.nodes[i].Leave(t.Context()) })
+				f.close(i)
+			}
+			f.addrs[1], f.addrs[2] = f.addrs[2], f.addrs[1]
+			for i := 1; i <= 2; i++ {
+				f.openMember(i, opts...)
+				f.waitPut(i, true)
+			}
+		})
+	}
+}
+
+func TestAdviceEndsTheConflictWithAnErasedCopy(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	f := newTwoSites(t)
+	f.openMember(3, serveConflict)
+	for i := range 3 {
+		f.waitConflict(i, "a recovered copy")
+	}
+	f.close(3)
+	if next := f.conflictCondition(0).Next; !strings.Contains(next, "restart one old member with --keep-data") {
+		t.Errorf("next step %q, want --keep-data for an old member", next)
+	}
+	f.close(0)
+	f.openMember(0, keepData)
+	for i := range 3 {
+		f.waitConflict(i, "")
+	}
 }

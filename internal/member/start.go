@@ -83,7 +83,11 @@ func (s *startup) decideAndAct(ctx context.Context) error {
 		}
 		return s.refusal(d.State)
 	case start.Discard:
-		return s.discard(d)
+		discard := s.discard(d)
+		if !s.node.cfg.Rejoin && s.successorRuns(ctx, discard.next) {
+			return s.node.recordCopy(s.facts.File)
+		}
+		return discard
 	}
 	return nil
 }

@@ -68,6 +68,15 @@ func (m *Machine) Restore(r io.Reader) error {
 	return nil
 }
 
+// SnapshotMembers returns the member list in a snapshot. It neither loads the keys nor changes the machine.
+func (m *Machine) SnapshotMembers(r io.Reader) ([]kv.Member, error) {
+	c, err := m.readSnapshot(bufio.NewReader(r))
+	if err != nil {
+		return nil, fmt.Errorf("read snapshot: %w", err)
+	}
+	return c.config.members, nil
+}
+
 // LimitRestore makes later calls of Restore fail if the loaded keys exceed Options.MemoryLimit by more than an eighth.
 // This margin admits a state that only just fitted into the limit on the member that wrote the snapshot. Do not call
 // LimitRestore while Restore runs.
