@@ -6,8 +6,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/concord-kv/concord/internal/layout/schemakey"
@@ -78,11 +80,34 @@ func (h *Host) changeQuota(ctx context.Context, c *kv.QuotaChange) (kv.Quota, er
 	if err := h.admit(ctx, "a quota", c.Prefix); err != nil {
 		return kv.Quota{}, err
 	}
+	if err := h.authorizeCount(ctx, c); err != nil {
+		return kv.Quota{}, err
+	}
 	result, err := h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeQuota(dst, c) })
 	if err != nil {
 		return kv.Quota{}, err
 	}
 	return *result.(*kv.Quota), nil
+}
+
+// authorizeCount requires the permission to read the prefix of a new quota, unless the prefix ends with a slash. The use of a quota shows
+// whether keys begin with its prefix, so a caller could otherwise find out their names one character at a time. Hiding the use from
+// that caller would not be enough, because the metrics show the fullest quota to everyone.
+func (h *Host) authorizeCount(ctx context.Context, c *kv.QuotaChange) error {
+	removes := c.MaxBytes == nil && c.MaxKeys == nil
+	if removes || strings.HasSuffix(c.Prefix, "/") {
+		return nil
+	}
+	exists := slices.ContainsFunc(h.Machine.Quotas(), func(q kv.Quota) bool { return q.Prefix == c.Prefix })
+	if exists {
+		return nil
+	}
+	view := h.Machine.ViewAs(h.Caller(ctx))
+	defer view.Close()
+	if err := authorizePrefix(view, c.Prefix); err != nil {
+		return fmt.Errorf("%w: a new quota needs the permission to read the prefix %q, because it does not end with /", err, c.Prefix)
+	}
+	return nil
 }
 
 func (h *Host) Schemas(ctx context.Context) (all []kv.Schema, _ error) {
