@@ -37,7 +37,8 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			"standard input. --endpoints replaces the addresses in the code. With a flag for TLS or for\n" +
 			"credentials, the command needs no code, and saves the flags. It never saves a password.\n\n" +
 			"--sso opens a browser for a login at your company's identity provider. The first time, it\n" +
-			"needs --endpoints, and --tls-ca for a private authority; later it uses the profile.\n\n" +
+			"needs --endpoints, and --tls-ca for a private authority; later it uses the profile.\n" +
+			"A new login ends the profile's previous one, also where that was exported.\n\n" +
 			"The profile has the name of the cluster, or the name or path in --profile. If it already\n" +
 			"has other valid credentials, the command asks before it replaces them; a script needs --yes.",
 		Example: "  concord login\n  concord login --profile staging --endpoints n1:2379 --tls-ca ca.pem --user alice\n" +
@@ -115,6 +116,7 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 	if err := p.Save(); err != nil {
 		return err
 	}
+	endReplacedLogin(ctx, env, old, p)
 	fmt.Fprintf(env.Out, "Saved profile %s: logged in as %s.\n", p.Name, callerName(ctx, c, p))
 	if variable := cmdutil.ConnectionVariable(); variable != "" {
 		fmt.Fprintf(env.Err, "%s is set, so commands in this shell use the profile only with --profile.\n", variable)
@@ -242,18 +244,23 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 // describeToken connects to the cluster of p with the given token instead of p's credentials, and returns the token's name and whether it
 // is valid. If the cluster does not respond, the token counts as valid.
 func describeToken(ctx context.Context, env *cmdutil.Env, p profile.Profile, token string, id kv.TokenID) (name string, valid bool) {
-	p.User, p.Token, p.JWTSource = "", token, ""
-	cfg, err := env.ProfileConfig(&p, nil)
-	if err != nil {
-		return "", true
-	}
-	c, err := client.New(cfg)
+	c, err := connectWithToken(env, p, token)
 	if err != nil {
 		return "", true
 	}
 	defer c.Close()
 	name, err = tokenName(ctx, c, id)
 	return name, !errors.Is(err, kv.ErrInvalidAuthToken)
+}
+
+// connectWithToken returns a client for the cluster of p that uses the given token, which can be empty, instead of p's credentials.
+func connectWithToken(env *cmdutil.Env, p profile.Profile, token string) (*client.Client, error) {
+	p.User, p.Token, p.JWTSource = "", token, ""
+	cfg, err := env.ProfileConfig(&p, nil)
+	if err != nil {
+		return nil, err
+	}
+	return client.New(cfg)
 }
 
 // tokenName returns the name of the token with which c has logged in, or "" if it has none.

@@ -64,6 +64,7 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	if err := p.Save(); err != nil {
 		return err
 	}
+	endReplacedLogin(ctx, env, old, p)
 	_, err = fmt.Fprintf(env.Out, "Updated profile %s: %s\n", p.Name, strings.Join(p.Endpoints, ", "))
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -47,10 +48,12 @@ func (o *ssoOptions) addFlags(cmd *cobra.Command) {
 func fromBrowser(p *profile.Profile) bool { return strings.HasPrefix(p.Token, trust.TokenPrefix) }
 
 // target returns the cluster to log in to, as a profile without credentials. It uses the existing profile, or else the connection flags.
-func target(env *cmdutil.Env) (*profile.Profile, error) {
+func target(ctx context.Context, env *cmdutil.Env) (*profile.Profile, error) {
 	p, err := env.Profile()
-	if name, _ := profile.Default(); p == nil && err == nil && name != "" && !env.HasEndpointsFlag() && cmdutil.ConnectionVariable() == "" {
-		p, err = profile.Load(name) // flags such as --tls-ca without --endpoints modify the default profile
+	name, _ := profile.Default() // empty if there are several profiles
+	mayUseDefault := p == nil && err == nil && name != "" && cmdutil.ConnectionVariable() == ""
+	if mayUseDefault && (!env.HasEndpointsFlag() || trustsEndpoints(ctx, env, name)) {
+		p, err = profile.Load(name) // flags such as --tls-ca modify the default profile
 	}
 	switch {
 	case p != nil:
@@ -64,8 +67,60 @@ func target(env *cmdutil.Env) (*profile.Profile, error) {
 	return p, err
 }
 
+// trustsEndpoints reports whether a member at --endpoints has a certificate from the private authority in the profile with the given
+// name. The profile's cluster has then moved to these addresses, as after a restore. Flags for TLS make the result false.
+func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
+	saved, err := profile.Load(name)
+	if err != nil || env.HasSecurityFlags() || saved.ServerName != certs.MemberName {
+		return false
+	}
+	p, _, err := env.OverrideProfile(*saved)
+	withoutTLS := func(addr string) bool { return strings.Contains(addr, "://") && !strings.HasPrefix(addr, "https://") }
+	if err != nil || slices.ContainsFunc(p.Endpoints, withoutTLS) {
+		return false
+	}
+	p.ClusterID = ""
+	c, err := connectWithToken(env, *p, "")
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, err = c.AuthStatus(ctx)
+	return err == nil
+}
+
+// endReplacedLogin ends the browser login in the profile old, which the profile p has overwritten. Exported copies of that login would
+// otherwise remain valid after 'concord logout'. The parameter old can be nil.
+func endReplacedLogin(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile) {
+	if old == nil || !fromBrowser(old) || old.Token == p.Token {
+		return
+	}
+	cluster := old
+	if old.ID() == p.ID() {
+		cluster = p // it has the current addresses and authorities
+	}
+	c, err := connectWithToken(env, *cluster, old.Token)
+	if err == nil {
+		defer c.Close()
+		limited, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		_, err = c.EndIssuerLogin(limited, old.Token)
+	}
+	switch {
+	case err == nil:
+		fmt.Fprintln(env.Err, "The previous login has ended, also for the programs to which it was exported.")
+	case errors.Is(err, kv.ErrInvalidAuthToken): // it had already ended
+	case old.ID() != p.ID():
+		fmt.Fprintln(env.Err, "If the previous cluster still runs, the previous login remains valid there until it expires.")
+	default:
+		fmt.Fprintf(env.Err, "warning: the previous login may remain valid until it expires: %v\n", err)
+	}
+}
+
 func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes bool) error {
-	p, err := target(env)
+	p, err := target(ctx, env)
 	if err != nil {
 		return err
 	}
