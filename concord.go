@@ -107,8 +107,9 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 
 // Ready waits until the member can serve linearizable reads: the cluster has a leader, and the member has
 // applied all entries that were committed before the call. It returns [kv.ErrQuarantined] if the member
-// does not serve requests because its data differs from the data of the other members.
-func (n *Node) Ready(ctx context.Context) error { return n.member.Ready(ctx) }
+// does not serve requests because its data differs from the data of the other members, and [kv.ErrCorrupt]
+// while no majority of the voters has the same data.
+func (n *Node) Ready(ctx context.Context) error { return n.member.ReadyForReads(ctx) }
 
 // Done returns a channel that is closed when the member has ended: after Close, or
 // after an error from which it cannot recover. [Node.Err] returns that error.

@@ -3,6 +3,7 @@ package concord_test
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -36,18 +37,17 @@ func TestClusterOptionNeverOpensASingleStore(t *testing.T) {
 	noError(t, err)
 	defer listener.Close()
 	for name, option := range map[string]concord.Option{
-		"Cluster":         concord.Cluster(""),
-		"Secret":          concord.Secret(concord.NewSecret()),
-		"SecretFile":      concord.SecretFile(secretFile),
-		"Peers":           concord.Peers("127.0.0.1:0", nil),
-		"empty Peers":     concord.Peers("", nil),
-		"PeerListener":    concord.PeerListener(listener),
-		"PeerTLS":         concord.PeerTLS(new(tls.Config), func() *tls.Config { return nil }),
-		"ClusterToken":    concord.ClusterToken("token"),
-		"OperatorManaged": concord.OperatorManaged(),
-		"JoinExisting":    concord.JoinExisting(),
-		"Rejoin":          concord.Rejoin(),
-		"NeverVote":       concord.NeverVote(),
+		"Cluster":      concord.Cluster(""),
+		"Secret":       concord.Secret(concord.NewSecret()),
+		"SecretFile":   concord.SecretFile(secretFile),
+		"Peers":        concord.Peers("127.0.0.1:0", nil),
+		"empty Peers":  concord.Peers("", nil),
+		"PeerListener": concord.PeerListener(listener),
+		"PeerTLS":      concord.PeerTLS(new(tls.Config), func() *tls.Config { return nil }),
+		"ClusterToken": concord.ClusterToken("token"),
+		"JoinExisting": concord.JoinExisting(),
+		"Rejoin":       concord.Rejoin(),
+		"NeverVote":    concord.NeverVote(),
 	} {
 		n, err := concord.Open(within(t, 5*time.Second), t.TempDir(), option)
 		if err == nil {
@@ -147,5 +147,16 @@ func TestBlockedLoggerStopsNoMember(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		_, err := c.Node((leader+1)%3).Put(t.Context(), "k", "v")
 		noError(t, err)
+	})
+}
+
+func TestReadyFailsWhileDataIsDisputed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := concordtest.Start(t, 3).Node(0)
+		_, err := n.SetAlarm(t.Context(), kv.Alarm{Type: kv.AlarmCorrupt}, true)
+		noError(t, err)
+		if err := n.Ready(t.Context()); !errors.Is(err, kv.ErrCorrupt) {
+			t.Errorf("got %v, want %v", err, kv.ErrCorrupt)
+		}
 	})
 }

@@ -51,7 +51,8 @@ func NeverVote() Option { return func(c *config) { c.NeverVote = true } }
 // replaced by the addresses of this machine.
 func ClientAddrs(addrs ...string) Option { return func(c *config) { c.ClientAddrs = addrs } }
 
-// Logger sets the logger of the member. The default discards all log output.
+// Logger sets the logger of the member. The default discards all log output. The handler is called in the background, so it
+// cannot block the member. If 4,096 records wait for it, further ones are lost, and a warning reports their number.
 func Logger(l *slog.Logger) Option { return func(c *config) { c.Logger = l } }
 
 // Limits sets the largest requests that the member accepts. See [kv.Limits] for the defaults.
@@ -122,7 +123,7 @@ func SlowRequests(d time.Duration) Option { return func(c *config) { c.SlowReque
 // its cluster again after the addresses of the other members have changed.
 //
 // By default, processes discover each other by multicast and gossip on the local
-// network. [Join], [JoinDNS] and [JoinFile] add other ways.
+// network. [Join], [JoinDNS] and [JoinFile] add other ways. An empty name is an error.
 func Cluster(name string, opts ...ClusterOption) Option {
 	return func(c *config) {
 		c.SetClusterName(name)
@@ -138,7 +139,7 @@ func OnWaiting(f func(reason string)) Option { return func(c *config) { c.OnWait
 
 // Secret sets the cluster secret, at least 16 bytes. [NewSecret] and 'concord secret'
 // create one. All traffic between members is encrypted and authenticated with keys
-// derived from it.
+// derived from it. The option needs [Cluster] or [Peers].
 //
 // The text s can contain several secrets, one per line. The member uses the first and accepts all;
 // see [SecretFile]. With [Peers], the secret is used for TLS between members unless [PeerTLS] is

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/embedded"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/logtest"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -197,4 +198,11 @@ func TestAllCopiesLeaveAndReturn(t *testing.T) {
 	for _, p := range all {
 		checkValue(t, p.await(), "kept")
 	}
+}
+
+func TestBlockedLoggerStopsNothing(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, embedded.Logger(logtest.Blocked(t)), embedded.Set("env", "prod")).start()
+	put(t, p.await(), "v")
+	must(t, p.stop())
 }

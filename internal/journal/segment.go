@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // A segment file consists of blocks. When it is sealed, it receives a footer:
@@ -117,7 +118,7 @@ func (r *reader) read(buf []byte, offset, size int64) ([]byte, error) {
 	switch {
 	case n == len(buf):
 		return buf, nil
-	case errors.Is(err, io.EOF) || errors.Is(err, syscall.EIO):
+	case errors.Is(err, io.EOF) || posix.IsError(err, syscall.EIO):
 		return nil, r.damaged(err)
 	}
 	return nil, err

@@ -214,8 +214,6 @@ func (c *Config) checkSingleStore() error {
 		option = "ClusterToken"
 	case c.JoinExisting:
 		option = "JoinExisting"
-	case c.OperatorManaged:
-		option = "OperatorManaged"
 	default:
 		return nil
 	}

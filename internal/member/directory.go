@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -46,11 +47,11 @@ func (n *Node) lockDir() error {
 func dirError(action string, err error) error {
 	next := ""
 	switch {
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+	case errors.Is(err, fs.ErrPermission), posix.IsError(err, syscall.EROFS):
 		next = "; give this process write permission, or use another directory"
 	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
 		next = "; a file has this name: use another directory"
-	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+	case posix.LacksDescriptors(err):
 		next = "; no file descriptor is free: increase the limit of open files (ulimit -n)"
 	case vfs.IsNoSpace(err):
 		next = "; the disk is full: free disk space, or use a directory on another disk"

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -198,5 +200,26 @@ func testSlowDisk(t *testing.T, slowDown func(*slowDisk)) {
 	c.waitFor(newLeader)
 	if _, err := c.nodes[leader].Put(t.Context(), "after", "1"); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestLackOfDescriptorsIsNoFullDisk(t *testing.T) {
+	t.Parallel()
+	var exhausted atomic.Bool
+	files := &vfs.Mem{Hook: func(op vfs.Op) error {
+		if exhausted.Load() && op.Kind == vfs.OpOpen {
+			return syscall.EMFILE
+		}
+		return nil
+	}}
+	n := open(t, "/data", withFS(files))
+	exhausted.Store(true)
+	defer exhausted.Store(false)
+	var err error
+	for i := 0; i < 200 && err == nil; i++ {
+		_, err = kv.Put(t.Context(), n, "k", make([]byte, 512<<10))
+	}
+	if errors.Is(err, kv.ErrNoSpace) || !strings.Contains(fmt.Sprint(err), "too many open files") {
+		t.Errorf("put: %v", err)
 	}
 }

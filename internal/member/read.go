@@ -41,6 +41,14 @@ func (n *Node) dataBarrier(ctx context.Context, level kv.ReadLevel) error {
 	return n.checkUndisputed()
 }
 
+// ReadyForReads is like [Node.Ready], but also fails while no majority of the voters has the same data.
+func (n *Node) ReadyForReads(ctx context.Context) error {
+	if err := n.Ready(ctx); err != nil {
+		return err
+	}
+	return n.checkUndisputed()
+}
+
 func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpRange)
 	res, err := n.readRange(ctx, &r)

@@ -8,11 +8,17 @@ import (
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
 // keyOverhead is an upper bound for the memory of a version of a key, without its name and its value.
 const keyOverhead = 512
+
+// errNoDescriptors does not match [kv.ErrNoSpace], because the advice for that error is to delete keys.
+var errNoDescriptors = kv.WithNextStep(
+	kv.Errorf(kv.ResourceExhausted, "the process of this member has too many open files, so nothing was written"),
+	"close some files of the process, or raise its limit of open files (ulimit -n, LimitNOFILE)")
 
 // checkSpace rejects a transaction with a put if the disk is full or the memory limit is reached.
 // Deletes, compaction and lease expiry still work, because the log reserves disk space for them. If
@@ -22,6 +28,9 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 		return nil
 	}
 	if n.wal.DiskFull() && !n.replica.Paused() {
+		if posix.LacksDescriptors(n.wal.AllocationError()) {
+			return errNoDescriptors
+		}
 		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written; "+
 			"free some disk space: %w", kv.ErrNoSpace)
 	}

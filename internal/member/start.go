@@ -25,7 +25,7 @@ import (
 //   - The directory is new, and another program uses a name in it that the member needs; see lockDir.
 //   - The directory is a copy of that of a running member; see copy.go.
 //   - The state shows that the cluster has retired the secret of the member; see checkSecret.
-//   - The member is the only voter, and finds another cluster with its name; see searchConflict.
+//   - The member is the only voter, and finds another cluster with its name, unless ServeConflict is set; see searchConflict.
 //
 // A member that was quarantined before the start runs, but serves no requests until its data matches; see loadDifference.
 

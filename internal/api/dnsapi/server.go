@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 const (
@@ -96,8 +97,7 @@ func (s *Server) open(addr *net.TCPAddr) (err error) {
 
 // IsPortInUse reports whether err, an error of Listen, means that another socket already uses the port.
 func IsPortInUse(err error) bool {
-	const windowsAddrInUse = syscall.Errno(10048) // WSAEADDRINUSE
-	return errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, windowsAddrInUse)
+	return posix.IsError(err, syscall.EADDRINUSE)
 }
 
 // Addr returns the address of both sockets.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -93,7 +94,7 @@ func (p probe) run(ctx context.Context) ([]string, error) {
 
 func explain(err error) error {
 	switch {
-	case errors.Is(err, syscall.EROFS):
+	case posix.IsError(err, syscall.EROFS):
 		return fmt.Errorf("%w; a systemd service needs the directory in ReadWritePaths", err)
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%w; all members need write access, with the same user ID or with a common group", err)

@@ -36,7 +36,7 @@ moment of 3d, 7 daily, 4 weekly and 12 monthly backups. It takes precedence over
 Every member tests the destination. If the first test fails, the command changes nothing.
 If the test of another member fails, the schedule is stored, and the exit code is 1.
 
-After a restore or a recovery, the schedule is paused until you specify --confirm or a
+After a restore, a recovery or a copy, the schedule is paused until you specify --confirm or a
 destination. The format value prints only the destination.`
 
 // testTimeout is the default of --timeout: how long the command waits for the members to test the backup destination. It exceeds the 30s
@@ -68,7 +68,7 @@ func newBackupScheduleCommand(std cmdutil.Streams) *cobra.Command {
 	f.IntVar(&opts.KeepWeekly, "keep-weekly", 0, "number of weeks whose last full backup is kept; 0 means none")
 	f.IntVar(&opts.KeepMonthly, "keep-monthly", 0, "number of months whose last full backup is kept; 0 means none")
 	f.BoolVar(&opts.KeepForever, "keep-forever", false, "never delete backups; --keep-forever=false deletes them again")
-	f.BoolVar(&opts.confirm, "confirm", false, "resume the schedule after a restore or a recovery, or after its directory was replaced")
+	f.BoolVar(&opts.confirm, "confirm", false, "resume the schedule after a restore, recovery or copy, or after its directory was replaced")
 	f.BoolVar(&opts.off, "off", false, "remove the schedule; the backups remain")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, args []string) error {
 		change, err := opts.change(f, args)
@@ -189,7 +189,8 @@ func printSchedule(out io.Writer, s *client.BackupSchedule) error {
 	fmt.Fprintf(out, "destination  %s\nencryption   %s\nfull backup  every %s\nkeep         %s\n\n",
 		output.OneLine(s.Destination), output.OneLine(encryption), millis(s.IntervalMillis), keep)
 	if s.Paused {
-		_, err := fmt.Fprintln(out, "The schedule is paused after a restore or a recovery. To resume it, run: concord backup schedule --confirm")
+		_, err := fmt.Fprintln(out, "The schedule is paused after a restore, a recovery or a copy. "+
+			"If this cluster replaces the original, run: concord backup schedule --confirm")
 		return err
 	}
 	var rows [][]string

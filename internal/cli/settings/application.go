@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -35,6 +36,8 @@ func ServeProgram(ctx context.Context, s Member, program Program) (err error) {
 			return err
 		}
 	}
+	p.log = logqueue.Wrap(p.log)
+	defer logqueue.Flush(p.log)
 	if err := p.prepare(&s); err != nil {
 		return err
 	}

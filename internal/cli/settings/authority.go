@@ -122,6 +122,15 @@ func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	return addrs
 }
 
+// reachesNetwork reports whether addrs contains more than loopback addresses. If it does not, the network may come up later. The member
+// must then find its addresses itself, because it never changes a configured loopback address.
+func reachesNetwork(addrs []string) bool {
+	return slices.ContainsFunc(addrs, func(addr string) bool {
+		host, _, _ := net.SplitHostPort(addr)
+		return !IsLoopback(host)
+	})
+}
+
 // lookupTimeout limits the time for which the start of a member waits for DNS.
 const lookupTimeout = 2 * time.Second
 
@@ -136,6 +145,9 @@ func (s *Member) defaultAdvertise(ctx context.Context, listen net.Addr, secure *
 		return []string{listen.String()}
 	}
 	if s.TLS.Cert == "" {
+		if !reachesNetwork(addrs) {
+			return []string{listen.String()}
+		}
 		return addrs
 	}
 	cert, err := secure.GetCertificate(new(tls.ClientHelloInfo))

@@ -2,12 +2,10 @@ package settings
 
 import (
 	"cmp"
-	"errors"
 	"io"
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -17,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/sys/abspath"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
@@ -51,8 +50,8 @@ func ForProgram(values map[string]string) (Member, error) {
 	if err := s.Check(); err != nil {
 		return s, err
 	}
-	err := s.makePathsAbsolute()
-	return s, err
+	s.makePathsAbsolute()
+	return s, nil
 }
 
 func setFromCode(f *pflag.Flag, value string) error {
@@ -84,30 +83,24 @@ func (s *Member) checkSingleMember() error {
 }
 
 // makePathsAbsolute resolves all relative paths in the settings, because the application can change its working directory later.
-func (s *Member) makePathsAbsolute() (err error) {
-	absolute := func(path string) string {
-		if path == "" || destination.IsURL(path) {
-			return path
-		}
-		resolved, absErr := filepath.Abs(path)
-		err = errors.Join(err, absErr)
-		return resolved
+func (s *Member) makePathsAbsolute() {
+	if !destination.IsURL(s.Backups.To) {
+		s.Backups.To = abspath.Of(s.Backups.To)
 	}
 	for _, path := range []*string{
 		&s.DataDir, &s.dataBase, &s.Cluster.SecretFile, &s.Cluster.JoinFile, &s.Auth.RootTokenFile, &s.Auth.IssuerSecretsDir,
 		&s.TLS.Cert, &s.TLS.Key, &s.TLS.ClientCA, &s.TLS.Authority, &s.TLS.PublicCert, &s.TLS.PublicKey,
-		&s.TLS.PeerCert, &s.TLS.PeerKey, &s.TLS.PeerCA, &s.Backups.To, &s.Backups.CA, &s.Backups.Credentials,
+		&s.TLS.PeerCert, &s.TLS.PeerKey, &s.TLS.PeerCA, &s.Backups.CA, &s.Backups.Credentials,
 	} {
-		*path = absolute(*path)
+		*path = abspath.Of(*path)
 	}
 	tokenOptions := strings.Split(s.Auth.Token, ",")
 	for i, option := range tokenOptions {
 		if name, path, _ := strings.Cut(option, "="); name == "priv-key" || name == "pub-key" {
-			tokenOptions[i] = name + "=" + absolute(path)
+			tokenOptions[i] = name + "=" + abspath.Of(path)
 		}
 	}
 	s.Auth.Token = strings.Join(tokenOptions, ",")
-	return err
 }
 
 // Locate returns the name and the data directory with which the member would start. It opens no port.

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // findMember selects the name and the data directory of the member if neither --name nor --data-dir
@@ -110,7 +111,7 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 	}
 	for _, c := range choices {
 		err := s.listenLocal(c.port)
-		if !errors.Is(err, syscall.EADDRINUSE) {
+		if !posix.IsError(err, syscall.EADDRINUSE) {
 			s.Name, s.DataDir = c.Name, c.Dir
 			return err
 		}
@@ -133,7 +134,7 @@ func (s *Member) findPortsOfNamedMember() error {
 		preferred = len(members)
 	}
 	for i := range maxLocalMembers {
-		if err := s.listenLocal((preferred + i) % maxLocalMembers); !errors.Is(err, syscall.EADDRINUSE) {
+		if err := s.listenLocal((preferred + i) % maxLocalMembers); !posix.IsError(err, syscall.EADDRINUSE) {
 			return err
 		}
 	}

@@ -283,7 +283,13 @@ func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 	if err != nil {
 		return nil, err
 	}
-	opts = slices.Concat(opts, peers, s.ClusterOptions(), s.Placement.options(), s.Services.Options())
+	hasOthers := s.Cluster.Name != "" || len(s.Peers.All) > 0
+	if hasOthers {
+		opts = slices.Concat(opts, peers, s.ClusterOptions())
+	} else if s.Cluster.Secret != "" { // concord.Open would refuse the secret, but released command lines must keep working
+		log.Warn("the cluster secret has no effect without a cluster name or a list of peers")
+	}
+	opts = slices.Concat(opts, s.Placement.options(), s.Services.Options())
 	if len(s.Peers.All) == 0 {
 		return opts, nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
@@ -27,6 +28,8 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 	if err != nil {
 		return err
 	}
+	log = logqueue.Wrap(log) // one queue for the member and its server keeps their lines in order
+	defer logqueue.Flush(log)
 	p := &memberProcess{stderr: std.Err, log: log, level: level, systemd: daemon.NewSystemd()}
 	if err := p.prepare(&s); err != nil {
 		return err
@@ -102,7 +105,9 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 		return false, err
 	}
 	if s.Cluster.JoinOnly {
-		s.Cluster.Advertise = s.JoinedPeerAddrs(s.Cluster.Join)
+		if addrs := s.JoinedPeerAddrs(s.Cluster.Join); reachesNetwork(addrs) {
+			s.Cluster.Advertise = addrs
+		}
 	}
 	opts, err := s.nodeOptions(p.log)
 	if err != nil {
@@ -128,6 +133,7 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 		opened = true
 		keysTask := s.attachKeys(node, p)
 		node.Capabilities().ReportSettings(s.equal())
+		logqueue.Flush(p.log) // the next line can bypass the queue
 		s.reportClientAddr(p.stderr, p.log, node.Name(), clients)
 		if s.OnServing != nil {
 			s.OnServing()

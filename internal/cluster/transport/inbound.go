@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/backoff"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 var (
@@ -171,7 +172,7 @@ func (t *Transport) handshakeLogLevel(from string, err error) slog.Level {
 	}
 	var timeout net.Error
 	switch {
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed), errors.Is(err, syscall.ECONNRESET),
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed), posix.IsError(err, syscall.ECONNRESET),
 		errors.Is(err, syscall.EPIPE), errors.Is(err, errRejected), errors.As(err, &timeout) && timeout.Timeout():
 		return slog.LevelDebug
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
@@ -41,7 +42,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	}
 	if f, err := os.Open(os.DevNull); err == nil {
 		_ = f.Close() // nothing was written
-	} else if lacksDescriptors(err) {
+	} else if posix.LacksDescriptors(err) {
 		e.add("descriptors", h.Name, "raise its limit of open files (LimitNOFILE)", "%s has too many open files", h.Name)
 	}
 	e.checkDisk()

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -60,10 +60,6 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 
 var errUntested = errors.New("the port cannot be tested")
 
-func lacksDescriptors(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
-}
-
 // connect returns nil if one of the addresses accepts a connection.
 func connect(ctx context.Context, addrs []string) error {
 	failure := errUntested
@@ -77,7 +73,7 @@ func connect(ctx context.Context, addrs []string) error {
 		if err == nil {
 			return conn.Close()
 		}
-		if lacksDescriptors(err) {
+		if posix.LacksDescriptors(err) {
 			return errUntested
 		}
 	}

@@ -16,12 +16,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/registry/target"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/service"
 )
 
@@ -60,7 +60,7 @@ func (p prober) run(ctx context.Context, c service.Check) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+	case posix.LacksDescriptors(err):
 		return ErrLocal
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("no response within %v", c.Timeout)

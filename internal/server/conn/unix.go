@@ -1,7 +1,6 @@
 package conn
 
 import (
-	"errors"
 	"io/fs"
 	"net"
 	"os"
@@ -10,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/sys/abspath"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // Listen listens on host:port, or on the unix socket of unix:path or unix://path.
@@ -24,7 +24,7 @@ func Listen(addr string) (net.Listener, error) {
 func listenUnix(path string) (net.Listener, error) {
 	addr := &net.UnixAddr{Net: "unix", Name: path} // the absolute path could exceed the length limit of socket addresses
 	l, err := net.ListenUnix("unix", addr)
-	if errors.Is(err, syscall.EADDRINUSE) && isStaleSocket(path) {
+	if posix.IsError(err, syscall.EADDRINUSE) && isStaleSocket(path) {
 		if err := os.Remove(path); err != nil {
 			return nil, err
 		}
@@ -61,5 +61,5 @@ func isStaleSocket(path string) bool {
 	if err == nil {
 		_ = c.Close()
 	}
-	return errors.Is(err, syscall.ECONNREFUSED)
+	return posix.IsError(err, syscall.ECONNREFUSED)
 }

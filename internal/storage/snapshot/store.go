@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 const (
@@ -233,7 +234,7 @@ func (s *Store) MoveTo(to *Store, index uint64) error {
 	}
 	target := to.path(index)
 	err = s.fs.Rename(f.path, target)
-	if errors.Is(err, syscall.EXDEV) {
+	if posix.IsError(err, syscall.EXDEV) {
 		err = s.copyTo(to, index)
 	}
 	if err == nil { // the new name must be durable before the original is removed
@@ -337,7 +338,7 @@ func (s *Store) SendTo(index uint64, w io.Writer) error {
 }
 
 func isUnreadable(err error) bool {
-	return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.EIO)
+	return errors.Is(err, os.ErrNotExist) || posix.IsError(err, syscall.EIO)
 }
 
 // Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.

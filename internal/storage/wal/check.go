@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // The functions in this file check the files of an open log. They open each file by its name, as the next Open would. Their
@@ -90,7 +91,7 @@ func (l *Log) Check(dir string, w io.Writer) error {
 		if err == nil || !slices.Contains(l.inUse(), seg) {
 			continue
 		}
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) {
+		if errors.Is(err, fs.ErrNotExist) || posix.IsError(err, syscall.EIO) {
 			err = &CorruptError{File: path, Reason: err.Error()}
 		}
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
