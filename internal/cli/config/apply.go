@@ -218,37 +218,10 @@ func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
 			return fmt.Errorf("the change would fail: %w", err)
 		}
 	}
-	if p.OnlyDeletes() {
-		return nil
-	}
-	status, err := c.ClusterStatus(ctx)
-	if err != nil {
-		return fmt.Errorf("read the status of the cluster: %w", err)
-	}
-	if isFull(&status) {
-		return fmt.Errorf("the change would fail: %w", kv.ErrNoSpace)
+	if err := p.CheckSpace(ctx, c); err != nil {
+		return fmt.Errorf("the change would fail: %w", err)
 	}
 	return nil
-}
-
-// isFull reports whether the cluster rejects puts: the alarm NOSPACE is active, or it needs a voter that lacks memory or disk space.
-func isFull(s *client.ClusterStatus) bool {
-	for _, alarm := range s.Alarms {
-		if alarm.Type == kv.AlarmNoSpace.String() {
-			return true
-		}
-	}
-	full, withRoom := 0, 0
-	for _, m := range s.Members {
-		switch {
-		case m.Learner || m.Report == nil:
-		case m.Memory.Full || m.Disk.Full:
-			full++
-		default:
-			withRoom++
-		}
-	}
-	return full > 0 && withRoom <= s.Health.Voters/2
 }
 
 func (o *applyOptions) plan(ctx context.Context, s kv.KV, file *configfile.File) (*apply.Plan, error) {

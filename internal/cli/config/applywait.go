@@ -128,47 +128,37 @@ func (r *rollout) refresh(ctx context.Context) error {
 // verdicts summarizes which programs have accepted a configuration change, have rejected it, or have not responded yet.
 type verdicts struct {
 	accepted, pending int
-	problems, notes   []string
+	problems          []string
 	undo              bool
 	// used contains the keys with whose values a program has run. overridden contains those that a program replaces with other values.
 	used, overridden map[string]bool
+	// untested contains the sorted keys that this command has changed, that a program overrides, and that no other program uses.
+	untested []string
 }
 
-// addRunning records which of the keys in versions a program uses. The program runs with the revision needed, at which the newest of its
-// keys was changed. Overrides of older keys are ignored, because a permanent override would otherwise fail each apply without changes.
-func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revision, needed int64) {
+// addRunning records which of the keys in versions a running program uses, and which of them it overrides.
+func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revision) {
 	overridden := report.Overridden(&reader.ConfigReader)
-	var unused []string
 	usesAny := false
-	for key, revision := range versions { // the order has no effect
+	for key := range versions { // the order has no effect
 		switch {
 		case !reader.Reads(key):
-		case !overridden[key]:
+		case overridden[key]:
+			v.overridden[key] = true
+		default:
 			v.used[key] = true
 			usesAny = true
-		case int64(revision) == needed:
-			v.overridden[key] = true
-			unused = append(unused, key)
 		}
 	}
 	if usesAny {
 		v.accepted++
 	}
-	if len(unused) > 0 {
-		slices.Sort(unused)
-		v.notes = append(v.notes, fmt.Sprintf("note: %s overrides %s with a later --prefix", output.OneLine(reader.label()), someOf(unused)))
-	}
-}
-
-// untested returns the sorted keys that a program overrides and no other program uses.
-func (v *verdicts) untested() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(v.overridden)), func(key string) bool { return v.used[key] })
 }
 
 // final reports whether the wait for further reports can end.
 func (v *verdicts) final() bool {
-	proven := v.accepted > 0 && len(v.untested()) == 0
-	decided := v.pending == 0 && (proven || len(v.problems) > 0)
+	hasVerdict := v.accepted+len(v.problems)+len(v.untested) > 0
+	decided := v.pending == 0 && hasVerdict
 	return decided || v.undo
 }
 
@@ -178,9 +168,25 @@ func (v *verdicts) final() bool {
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
 	if len(changed) == 0 {
-		return r.judge(unchanged, written)
+		return r.judge(unchanged, written) // a default that is always overridden must not fail each run of a pipeline
 	}
-	return r.judge(changed, written)
+	v := r.judge(changed, written)
+	v.untested = slices.DeleteFunc(slices.Sorted(maps.Keys(v.overridden)), func(key string) bool { return v.used[key] })
+	return v
+}
+
+// overrideNotes returns one line for each program that overrides keys of the plan, whether or not these keys have changed.
+func (r *rollout) overrideNotes(p *apply.Plan, written kv.Revision) (notes []string) {
+	changed, unchanged := p.Versions(written)
+	isForeign := func(key string) bool { return changed[key] == 0 && unchanged[key] == 0 }
+	for _, reader := range r.readers {
+		keys := slices.Sorted(maps.Keys(report.Overridden(&reader.ConfigReader)))
+		keys = slices.DeleteFunc(keys, isForeign)
+		if len(keys) > 0 {
+			notes = append(notes, fmt.Sprintf("note: %s overrides %s with a later --prefix", output.OneLine(reader.label()), someOf(keys)))
+		}
+	}
+	return notes
 }
 
 func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) verdicts {
@@ -202,7 +208,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		// The program has accepted the change only if it reports no rejected revision. A program can report both a rejected revision and a
 		// higher accepted one. The accepted revision is then left over from an earlier cluster, and proves nothing.
 		case reader.Revision >= needed && reader.Rejected == 0:
-			v.addRunning(&reader, versions, needed)
+			v.addRunning(&reader, versions)
 			continue
 		case reader.Ended: // the program has exited because it rejected an earlier change
 			continue
@@ -248,7 +254,7 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	if age := time.Since(known).Round(time.Second); age > time.Second {
 		fmt.Fprintf(r.env.Err, "warning: the cluster has not responded for %v, so the readers may have accepted the change\n", age)
 	}
-	for _, line := range slices.Concat(v.notes, v.problems) {
+	for _, line := range slices.Concat(r.overrideNotes(p, written), v.problems) {
 		fmt.Fprintln(r.env.Err, line)
 	}
 	total := output.Count(v.accepted+len(v.problems), "reader")
@@ -266,9 +272,11 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 		return fmt.Errorf("a reader has rejected the change, so it was undone at revision %d", revision)
 	case len(v.problems) > 0:
 		return fmt.Errorf("the change remains, but %d of %s accepted it", v.accepted, total)
-	case len(v.untested()) > 0:
-		return clierr.WithHint(fmt.Errorf("the change remains, but no program has run with the value of %s", someOf(v.untested())),
+	case len(v.untested) > 0:
+		return clierr.WithHint(fmt.Errorf("the change remains, but no program has run with the value of %s", someOf(v.untested)),
 			"Delete or change the overriding keys, and repeat the command. To change a default that no program uses, omit --wait.")
+	case v.accepted == 0 && len(v.overridden) > 0:
+		return errors.New("no program runs with these values, because later prefixes override all of them")
 	case v.accepted == 0 && len(p.Changes) > 0 && len(r.readers) > 0:
 		return clierr.WithHint(errors.New("the change remains, but no program reads the changed keys"),
 			"Their program may be down. 'concord readers PREFIX' lists the programs that report.")

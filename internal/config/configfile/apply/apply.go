@@ -306,11 +306,31 @@ func (p *Plan) Conflict(later *Plan) error {
 	return fmt.Errorf("%s: %w", slices.Min(slices.Collect(maps.Keys(unmatched))), ErrConflict)
 }
 
-// OnlyDeletes reports whether the plan only deletes keys. Such a plan still contains one put, which removes the deleted keys from the list
+// onlyDeletes reports whether the plan only deletes keys. Such a plan still contains one put, which removes the deleted keys from the list
 // of keys that the configuration owns.
-func (p *Plan) OnlyDeletes() bool {
+func (p *Plan) onlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
 	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
+}
+
+// CheckSpace returns an error if the store has no space for the plan. It changes no key. It sends one put of the plan with a condition
+// that is never true, so that the store makes the same decision as for [Plan.Commit].
+func (p *Plan) CheckSpace(ctx context.Context, s kv.KV) error {
+	if p.onlyDeletes() {
+		return nil
+	}
+	for _, op := range slices.Backward(p.ops) {
+		if op.Kind != kv.OpPut {
+			continue
+		}
+		never := kv.Compare{Key: op.Key, Target: kv.CompareVersion, Relation: kv.Less, Number: 0}
+		_, err := s.Txn(ctx, kv.Txn{Compare: []kv.Compare{never}, Success: []kv.Op{op}})
+		if errors.Is(err, kv.ErrSchemaViolation) { // the put can be valid together with the other changes
+			return nil
+		}
+		return err
+	}
+	return nil
 }
 
 // ErrConflict means that another client has changed a key after [New] has read it. Nothing was written.
@@ -326,7 +346,7 @@ var ErrOutdated = fmt.Errorf("a related key: %w", ErrConflict)
 func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
-	if errors.Is(err, kv.ErrNoSpace) && p.OnlyDeletes() {
+	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
 		// A cluster that is out of space accepts deletions, but rejects the put that updates the list of owned keys, so retry without this
 		// put. The list then still contains the deleted keys, which a later plan ignores.
 		txn.Success = p.ops[:len(p.ops)-1]
