@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // listTree returns all paths below dir. A directory ends with a slash.
@@ -50,9 +52,7 @@ func runCommand(fsys FS, root, command string) error {
 }
 
 func TestMemChangesDirectoriesLikeOS(t *testing.T) {
-	if runtime.GOOS == "windows" {
-		t.Skip("Mem renames directories by the rules of POSIX")
-	}
+	need.That(t, runtime.GOOS != "windows", "a system that renames directories by the rules of POSIX")
 	mem, root := new(Mem), t.TempDir()
 	for _, command := range []string{
 		"mkdir a/b", "touch a/b/f", "touch g", "mv g a/g", "mv a c", "rm a", "rm c", "mv c c/b/d", "mkdir e", "mv c/b e", "mv c/g e",
