@@ -209,9 +209,8 @@ func (n *Node) ChangeSettings(ctx context.Context, change func(*Settings)) error
 	return n.member.ChangeSettings(ctx, func(s *member.Settings) { change((*Settings)(s)) })
 }
 
-// SetSettings replaces all cluster settings, so a field that is omitted in s loses its current value. SetSettings returns an error
-// if s turns off both the autopilot and the retention of old revisions, because such settings probably mean that the caller has
-// omitted both fields by mistake.
+// SetSettings replaces all cluster settings, including those that are omitted in s. It refuses to turn off the autopilot and the
+// retention of old revisions in one call. Such a call has probably omitted both fields by mistake.
 //
 // Deprecated: use [Node.ChangeSettings].
 func (n *Node) SetSettings(ctx context.Context, s Settings) error {

@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// serverMethods contains the methods of [Node] that concord.go does not declare. They remain because programs that were written
-// for earlier releases call them. Do not add methods here: package internal/keys/wiring describes how to make a new function of
-// a member available to a server.
+// serverMethods lists the methods of [Node] that are kept only for backward compatibility. The other methods are in concord.go.
+//
+// Do not add methods here. If the server needs a new member feature, expose it through package internal/keys/wiring.
 type serverMethods interface {
 	Admin
 	kv.CallbackWatcher

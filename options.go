@@ -205,11 +205,10 @@ func Peers(own string, all map[string]string) Option {
 	return func(c *config) { c.WantsPeers, c.PeerAddr, c.Peers = true, own, all }
 }
 
-// PeerListener makes the member accept connections from other members on l, instead of on the
-// address from [Peers] or [Listen]. The member closes l. Later, the member may need a new listener,
-// for example after it has renamed a damaged data directory. If l has a method with the signature
-// "Again() (net.Listener, error)", the member calls this method to get the new listener. Otherwise
-// it listens on the address of l.
+// PeerListener makes the member accept peer connections on l, instead of on the address from [Peers] or [Listen]. The member closes l.
+//
+// The member may later need a new listener, for example after it has renamed a damaged data directory. By default, it listens on the
+// address of l again. To supply the listener yourself, give l the method "Again() (net.Listener, error)".
 func PeerListener(l net.Listener) Option { return func(c *config) { c.PeerListener = l } }
 
 // PeerTLS sets the TLS configuration for all connections between members. All members need it.

@@ -12,15 +12,15 @@ type Settings struct {
 	// Retention is how long old revisions are retained, for reads at old revisions
 	// and for watches that resume. Default: 10 minutes.
 	Retention time.Duration
-	// HistoryBytes limits the total size of the retained old revisions; default 256 MiB. If the
-	// current data is larger than HistoryBytes, the size of the current data is the limit.
+	// HistoryBytes limits the total size of the retained old revisions; default 256 MiB. The limit is never lower than the size of the
+	// current data.
 	HistoryBytes int64
 	// Autopilot allows the leader to manage members: it promotes learners and
 	// replaces dead members. Default: on. It has no effect with [OperatorManaged].
 	Autopilot bool
-	// Voters is the number of voters that autopilot maintains, an odd number. 0, the default, means 5 if the cluster was formed by
-	// 5 or more members, otherwise 3. From feature level 3 on, the default for a cluster that was formed by 7 or more members is
-	// that number, rounded down to an odd number.
+	// Voters is the odd number of voters that autopilot maintains. With the default, 0, it depends on how many members formed the
+	// cluster: 3 voters for up to 4 members, otherwise 5. From feature level 3 on, the default can exceed 5: 7 voters for 7 or 8
+	// members, and so on.
 	Voters int
 	// DeadAfter is how long a member must be unreachable before autopilot may replace it. The
 	// value must be in whole milliseconds and at least 1s. 0 means the default, 5 minutes.

@@ -72,8 +72,8 @@ func (c *Client) SecretKeys(ctx context.Context) (SecretKeys, error) {
 	return send(ctx, c, &wire.GetSecretKeys, wire.None{})
 }
 
-// ChangeSecretKeys adds or removes the rules that select the keys whose values the command line and the console hide. It returns all
-// such rules after the change.
+// ChangeSecretKeys adds or removes rules that mark keys of the store as secret. The command line and the web console hide the values of
+// such keys. The result contains all rules after the change.
 func (c *Client) ChangeSecretKeys(ctx context.Context, change SecretKeysChange) (SecretKeys, error) {
 	return send(ctx, c, &wire.ChangeSecretKeys, change)
 }

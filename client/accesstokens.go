@@ -23,8 +23,8 @@ func (c *Client) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 	return token, wire.ToHeader(created.Header), err
 }
 
-// checkNewToken rejects invalid values that the JSON request cannot represent. It returns the same errors as an embedded member does
-// for these values.
+// checkNewToken rejects invalid values that the JSON request cannot express. The server would never see them, so the client must check.
+// The errors are the same as from an embedded member.
 func checkNewToken(t *kv.NewAccessToken) error {
 	switch {
 	case t.TTL < 0:

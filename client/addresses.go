@@ -17,11 +17,12 @@ import (
 
 const (
 	refreshPause = time.Second // between two lookups of a name, or two reads of the profile
-	// lookupGrace is how long a new connection waits for a lookup before it uses the previous result.
+	// lookupGrace is how long a new connection waits for a DNS lookup. After that, it uses the addresses from the previous lookup.
 	lookupGrace = 250 * time.Millisecond
 )
 
-// hostName is the host name in a configured endpoint. The endpoints of all its IP addresses share it.
+// hostName is a configured DNS name, which can resolve to several IP addresses. Each address gets its own endpoint, and these endpoints
+// share one hostName.
 type hostName struct {
 	// These fields are set when the hostName is created, and never change.
 	client              *Client

@@ -54,8 +54,8 @@ func (c *Client) ClusterMoveLeader(ctx context.Context, member string) (kv.Membe
 	return changedMember(send(ctx, c, &wire.MoveLeader, wire.MemberRef{Member: member}))
 }
 
-// ClusterLeave removes the member that receives the request from its cluster, stops it, and returns it. If
-// member is not empty, it must be the name or hexadecimal ID of that member. Use a client with one endpoint.
+// ClusterLeave makes the contacted member leave its cluster and stop. It returns the removed member. Use a client with only one
+// endpoint. The parameter "member" is an optional safety check: if set, it must be that member's name or hexadecimal ID.
 func (c *Client) ClusterLeave(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.Leave, wire.MemberRef{Member: member}))
 }
@@ -87,8 +87,7 @@ func (c *Client) ChangeAutopilot(ctx context.Context, change AutopilotChange) (k
 		Enabled: change.Enabled, Voters: change.Voters, DeadAfterMillis: wire.OptionalMillis(change.DeadAfter),
 		RemoveAfterMillis: wire.OptionalMillis(change.RemoveAfter), LeaderZone: change.LeaderZone,
 	})
-	// A member that runs an older version of Concord ignores the fields of feature level 3. The client detects such a member by the
-	// missing RemoveAfterMillis in the response.
+	// Older Concord versions silently ignore RemoveAfter and LeaderZone. Detect such a member: its response lacks RemoveAfterMillis.
 	setsLeaderZone := change.LeaderZone != nil && *change.LeaderZone != ""
 	needsLevel3 := change.RemoveAfter != nil || setsLeaderZone
 	ignored := needsLevel3 && a.RemoveAfterMillis == 0

@@ -20,13 +20,13 @@ type retryPolicy uint8
 const (
 	// neverRetry is for writes without a request ID.
 	neverRetry retryPolicy = iota
-	// retryOnConcord is for writes with a request ID: Concord deduplicates them, etcd does not.
+	// retryOnConcord is the policy for writes with a request ID. They are retried only if the server is Concord, because etcd would
+	// execute them twice.
 	retryOnConcord
 	// alwaysRetry is for idempotent writes.
 	alwaysRetry
-	// harmless is the retry policy for idempotent writes that do no harm if the server executes them late. They are always retried. If
-	// all attempts fail, the caller receives the error of the last attempt. The policy alwaysRetry differs in this: it reports an
-	// unknown outcome if the server may have executed an earlier attempt.
+	// harmless is the retry policy for idempotent writes that do no harm if they take effect late. It is like alwaysRetry, but always
+	// returns the error of the last attempt. It does not tell the caller that an earlier attempt may have succeeded.
 	harmless
 	// readOnly is the retry policy for requests that change nothing. They are always retried, and their error messages do not say whether a
 	// change was made.
@@ -99,7 +99,8 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 				return none, c.finalError(ctx, err, unknown)
 			}
 			if mayBeExecuted {
-				// Without this check, a retry at the next endpoint could execute a write twice.
+				// The failed attempt may have been executed. Retry only if the request is safe to repeat; a write could otherwise take
+				// effect twice.
 				if !c.mayRepeat(ctx, again) {
 					return none, c.finalError(ctx, err, unknown)
 				}
@@ -131,8 +132,8 @@ func (c *Client) newBackoff() retry.Backoff {
 	return retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
 }
 
-// waitForRate pauses if a rate limit has rejected a call whose context is from [retry.Paced]. It reports whether the call
-// must then be repeated at the same endpoint.
+// waitForRate reports whether to retry a rate-limited call at the same endpoint, and sleeps before it returns true. A caller enables
+// such retries with [retry.Paced].
 func (c *Client) waitForRate(ctx context.Context, err error, pause *retry.Backoff) bool {
 	if !retry.WaitsForRate(ctx, err) || c.ctx.Err() != nil {
 		return false

@@ -22,8 +22,8 @@ type childList struct {
 	Revision kv.Revision
 }
 
-// Children is like [kv.Children], but a Concord server lists the direct children of the prefix in one request. [kv.Child.KV] and the
-// cluster time can be missing in the result.
+// Children lists the direct children of a key prefix, like [kv.Children]. With a Concord server, it needs only one request. The result
+// may lack [kv.Child.KV] and the cluster time.
 func (c *Client) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
 	query := url.Values{
 		"prefix": {string(r.Prefix)}, "delimiter": {cmp.Or(r.Delimiter, "/")}, "start-after": {string(r.After)}, "keys-only": {"true"},

@@ -29,9 +29,8 @@ type Config struct {
 	// Endpoints are the client addresses of the members, as host:port or as URL with
 	// the scheme http, https or unix. The client tries them in this order. Each address of a host name counts as an endpoint.
 	Endpoints []string
-	// Profile is the path of a profile, which [LoadProfile] sets. The client reads it again after a failure. It then uses the
-	// endpoints and the token that the profile now contains. If Endpoints or Token already differed from the profile when [New] was
-	// called, the client ignores changes of that setting.
+	// Profile is the path of a file with connection settings; [LoadProfile] sets it. After a failure, the client reloads the endpoints
+	// and the token from this file. If you override Endpoints or Token before calling [New], that setting is never reloaded.
 	Profile string
 	// LearnMembers makes the client also use the other members of a Concord cluster if the endpoints fail. The client reads the member
 	// list in the background. Before it uses an address, it checks with a request without credentials that the expected member

@@ -35,7 +35,7 @@ type checkedConn struct {
 	verified atomic.Bool
 }
 
-// checkedTransport adds a checkedConn to each connection.
+// checkedTransport attaches a checkedConn to each gRPC connection, to record whether the cluster ID was verified on that connection.
 type checkedTransport struct {
 	credentials.TransportCredentials
 }
@@ -132,9 +132,10 @@ func anonymousClusterID(ctx context.Context, conn grpc.ClientConnInterface) (id 
 	return kv.ClusterID(response.GetHeader().GetClusterId()), err == nil
 }
 
-// checkHTTP makes the transport t verify the cluster ID each time it has opened a connection. The check uses a separate gRPC
-// connection, but that is safe: if the server at the address is replaced between the two steps, the HTTP connection to the old server
-// is closed and carries no request.
+// checkHTTP makes t verify the server's cluster ID after it opens each HTTP connection.
+//
+// The check uses a separate gRPC connection. If another server takes over the address in between, the check tests the wrong server.
+// This is harmless: the HTTP connection has ended with the old server, so no request can use it.
 func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 	checked := func(dial dialFunc) dialFunc {
 		return func(ctx context.Context, network, addr string) (net.Conn, error) {

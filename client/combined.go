@@ -73,8 +73,8 @@ type queuedBatch struct {
 
 // combinedCall is a call that waits for its result.
 type combinedCall struct {
-	// done receives true when the result has arrived or the stream has failed. Only then may the caller read the fields kind, data and
-	// err. done receives false when the call times out, that is, when the deadline of its [timeoutContext] passes.
+	// This channel signals the end of the call. The value true means that the result or a stream error has arrived; only then may the
+	// caller read kind, data and err. The value false means that the call's [timeoutContext] has expired.
 	done  chan bool
 	timer *time.Timer
 	kind  extension.ItemKind // whether data is a response or an error status
@@ -334,8 +334,8 @@ func (s *combinedStream) closeIfUnused() {
 	}
 }
 
-// end closes the stream, and fails all calls that still wait for their result. The outcome of the calls that were already sent is
-// unknown, unless cause is the status "server stopped", which means that the server has executed none of them.
+// end closes the stream and fails all waiting calls. Calls that were already sent normally have an unknown outcome. But if the cause is
+// "server stopped", the server has executed none of them.
 func (s *combinedStream) end(cause error) {
 	s.close()
 	if !errors.Is(fromStatus(cause), kv.ErrClosed) {

@@ -29,8 +29,7 @@ func appendPut(b []byte, op *kv.Op, id kv.RequestID) []byte {
 	return b
 }
 
-// appendRange appends the protobuf encoding of the RangeRequest for r to b. The result is the same as the encoding of rangeRequest's
-// result.
+// appendRange encodes r as a protobuf RangeRequest and appends it to b. It produces the same bytes as marshaling rangeRequest(r).
 func appendRange(b []byte, r *kv.Range) []byte {
 	b = extension.AppendBytes(b, 1, r.Key)
 	b = extension.AppendBytes(b, 2, r.End)
@@ -56,8 +55,8 @@ func appendBool(b []byte, number protowire.Number, value bool) []byte {
 	return extension.AppendInteger(b, number, protowire.EncodeBool(value))
 }
 
-// keysResponse is a RangeResponse or a PutResponse. The previous key of a put has the same field number as the keys
-// of a range.
+// keysResponse is a decoded RangeResponse or PutResponse. One type serves both, because RangeResponse.kvs and PutResponse.prev_kv have
+// the same protobuf field number.
 type keysResponse struct {
 	kv.RangeResult
 	cluster uint64
@@ -128,7 +127,8 @@ func decodeKV(b []byte) (k kv.KeyValue, ok bool) {
 			k.Expires = kv.Time(f.Integer)
 		}
 	}
-	// The copies are necessary because the memory of b is reused. A nil value would mean that the request excluded values.
+	// Copy the key and the value, because the memory of b is reused. Keep an empty value non-nil, because nil means that the request
+	// has excluded values.
 	k.Key = append([]byte(nil), k.Key...)
 	k.Value = append([]byte{}, k.Value...)
 	return k, true

@@ -38,10 +38,11 @@ type connection struct {
 	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil while calls are rare, and each call is
 	// then sent as a unary call.
 	stream atomic.Pointer[combinedStream]
-	// calls counts the calls in the current streamPeriod that could be sent together on one gRPC stream; see [combinedStream].
+	// calls counts the calls that could use a [combinedStream], and is reset after each streamPeriod. Such a stream is opened when the
+	// count reaches minCallsForStream.
 	calls atomic.Int64
-	// largeRead is true if the last read returned a large value. The next read is then sent as a unary call, because the stream that
-	// many calls share, the [combinedStream], would copy a large value more often.
+	// largeRead is true if the last read returned a large value. The next read then uses a unary call instead of the shared
+	// [combinedStream], to avoid extra copies of the value.
 	largeRead atomic.Bool
 
 	// mu guards the following fields, and the replacement of stream.
@@ -51,8 +52,8 @@ type connection struct {
 }
 
 // Invoke implements [grpc.ClientConnInterface]. If possible, it sends deletions and transactions on the [combinedStream], which packs
-// several calls into one message. Invoke does not do this for puts and reads, because they have a hand-written encoding. The functions
-// that send them call [connection.combine] directly.
+// several calls into one message. Puts and reads use that stream too, but not through Invoke: they have their own encoders, and call
+// [connection.combine] directly.
 func (c *connection) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	kind := extension.CombinedKinds[method]
 	message := request.(proto.Message)
@@ -71,9 +72,11 @@ func (c *connection) Invoke(ctx context.Context, method string, request, respons
 	return c.ClientConn.Invoke(ctx, method, request, response, opts...)
 }
 
-// combine sends a request on the [combinedStream], which packs several calls into one message, and waits for the response. It returns
-// errNotSent if the request must be sent as a unary call instead. The function encode appends the request to a buffer. The function
-// decode reports whether the response is well-formed, and must not retain it. The only supported option is [grpc.Peer].
+// combine makes one call over the shared [combinedStream], and waits for the response. If it returns errNotSent, make a normal unary
+// call instead. All options except [grpc.Peer] are ignored.
+//
+// The encode callback appends the request to a buffer. The decode callback parses the response and reports success; it must not keep
+// the bytes.
 func (c *connection) combine(
 	ctx context.Context, kind extension.ItemKind, encode func([]byte) []byte, decode func([]byte) bool, opts []grpc.CallOption,
 ) error {
@@ -126,8 +129,8 @@ func (c *connection) currentStream() *combinedStream {
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// While the connection has no [combinedStream], most calls return here without locking the mutex. Only two calls in each
-	// streamPeriod continue: the first call starts the timer of the period, and call number minCallsForStream opens the stream.
+	// Avoid the mutex while no shared stream exists. Calls are counted per streamPeriod, and only two of them have work to do below.
+	// The first one starts the timer. The one that reaches minCallsForStream opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}
@@ -148,8 +151,8 @@ func (c *connection) currentStream() *combinedStream {
 	return nil
 }
 
-// endPeriod runs at the end of each streamPeriod. It replaces the stream by a new one if calls are still frequent, and otherwise
-// closes the stream.
+// endPeriod runs once per streamPeriod. If calls are still frequent, it replaces the gRPC stream that they share with a new one.
+// Otherwise it closes that stream.
 func (c *connection) endPeriod() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

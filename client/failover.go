@@ -80,9 +80,9 @@ func (c *Client) patience(ctx context.Context) time.Duration {
 
 var errAbandoned = errors.New("another endpoint works")
 
-// attempt sends a request to the endpoint e, like callEndpoint. It stops waiting for the response if e does not work while another
-// endpoint does. The other endpoint then becomes the current endpoint. Otherwise a member that hangs or is partitioned from the
-// cluster would use up the whole timeout of the call.
+// attempt sends a request to the endpoint e. Unlike callEndpoint, it keeps a hung or partitioned member from using up the call's whole
+// timeout. If e does not work but another endpoint does, the client switches to that endpoint. attempt then cancels the request, if it
+// is unsent or safe to repeat.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
 	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // calls that share a stream are too frequent for a timer each
 		return callEndpoint(ctx, e, f)
@@ -95,8 +95,8 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 			return
 		}
 		c.current.CompareAndSwap(e, other)
-		// Give up the request at e only if it was not sent yet, or if it is safe to send it again. Any other request keeps waiting for the
-		// response of e, because the client would otherwise not know whether it was executed.
+		// Cancel the request only if it was not sent yet, or if it is safe to repeat. Otherwise keep waiting, because only the response
+		// tells whether the request was executed.
 		waitsToSend := e.isConnecting() || c.session.isLoggingIn()
 		if waitsToSend || c.mayRepeat(limited, again) {
 			abandon(errAbandoned)

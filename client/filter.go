@@ -89,7 +89,7 @@ type FilteredWatch struct {
 	Initial bool
 }
 
-// filterProgress is the interval of progress notifications for a watch with a condition.
+// filterProgress is the default time between two progress notifications of [Client.WatchFiltered].
 const filterProgress = 10 * time.Second
 
 // WatchFiltered is like [Client.Watch], but yields only changes of keys that match a condition before or

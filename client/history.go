@@ -49,11 +49,11 @@ func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage
 	return wire.ToHistoryPage(&page), err
 }
 
-// onlyEndpoint is the key of the context value with which [Client.EachJournal] selects an endpoint.
+// onlyEndpoint is a context key. [Client.EachJournal] uses it to send a request to one specific endpoint.
 type onlyEndpoint struct{ client *Client }
 
-// EachJournal yields a context for each configured or learned endpoint. With this context, the methods of [kv.History] use only that
-// endpoint. This is useful because one member can have records that are missing in the journal of another member.
+// EachJournal yields one context per known endpoint. Pass it to a method of [kv.History] to query only that endpoint. Use this to find
+// history records that only some members have.
 func (c *Client) EachJournal(ctx context.Context) iter.Seq[context.Context] {
 	return func(yield func(context.Context) bool) {
 		c.LearnedEndpoints(ctx) // waits for the first search

@@ -192,10 +192,10 @@ func (c *Client) CanJWT(ctx context.Context, jwt string, p kv.Permission) (JWTRe
 	return result, sinceVersion(err, "0.4.0")
 }
 
-// BrowserLogin logs a person in at an OpenID Connect issuer, and returns the token. issuer can be empty if the cluster has only one
-// issuer. The function visit must open its argument address in a browser, and wait until the browser is redirected to redirectURI. It
-// must then return the query string of that redirect. visit can recognize the redirect by the OAuth parameter "state", which equals
-// its argument state.
+// BrowserLogin logs a person in at an OpenID Connect issuer, and returns the token. issuer can be empty if the cluster has only one.
+//
+// The callback receives a URL and an OAuth state. It must open the URL in a browser, wait for the redirect to redirectURI, and return
+// that redirect's query string. The right redirect has the same state in its query parameter "state".
 func (c *Client) BrowserLogin(
 	ctx context.Context, issuer, redirectURI string, visit func(address, state string) (query string, err error),
 ) (ExternalLogin, error) {

@@ -10,9 +10,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RotateKeys advances the rotation of the cluster's cryptographic keys by one step; see [kv.KeyRotation]. The caller needs the role root.
-// Repeat the call until the step in the result is [kv.KeysInTransition] or [kv.KeysChecked]. Set r.Start to begin a new rotation, and clear
-// it once a call has performed a step.
+// RotateKeys performs one step of replacing the cluster's cryptographic keys; see [kv.KeyRotation]. It needs the role root.
+//
+// To rotate the keys, call it repeatedly. Set r.Start at first, and clear it once a call has performed a step. Stop when the result is
+// [kv.KeysInTransition] or [kv.KeysChecked].
 func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotationResult, error) {
 	result, err := send(ctx, c, &wire.RotateKeys, wire.KeyRotation(r))
 	return kv.KeyRotationResult(result), err
@@ -21,9 +22,8 @@ func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotati
 // authoritiesInterval is the time between two calls of learnAuthorities.
 const authoritiesInterval = 5 * time.Minute
 
-// learnAuthorities opens and closes a TLS connection, so that the client learns of a new certificate authority of the cluster. The TLS
-// configuration from a client profile learns this only during a handshake. A client that opened no new connection during a rotation of the
-// cluster's keys would otherwise never trust the new authority.
+// learnAuthorities makes an extra TLS handshake to pick up the cluster's new certificate authority (CA). A client with a profile learns
+// of new CAs only in handshakes. Without one during a key rotation, it would never trust the new CA.
 func (c *Client) learnAuthorities(ctx context.Context) {
 	cfg := c.cfg.tls()
 	if cfg == nil || cfg.ServerName != certs.MemberName {

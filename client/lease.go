@@ -39,7 +39,8 @@ func (c *Client) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 		case errors.Is(err, kv.ErrLeaseExists):
 			continue // with another ID
 		case errors.Is(err, kv.ErrUnavailable) && ctx.Err() == nil:
-			// The ID is random, so a lease with this ID exists only if the failed request created it.
+			// The request may have succeeded despite the error, so look for the lease. Its ID is random, so no other request can have
+			// created it.
 			found, findErr := c.TimeToLive(ctx, g.ID, false)
 			if findErr == nil {
 				return found, nil

@@ -71,9 +71,10 @@ func (f *memberFinder) observe(cluster uint64) {
 	f.wake()
 }
 
-// observeHTTP is called after each HTTP response. It starts the first search for the other members of the cluster, unless that search
-// has already started. Unlike [memberFinder.observe], it cannot detect a new cluster ID, because HTTP responses contain none. If f is
-// nil, it does nothing.
+// observeHTTP is called after each HTTP response. It starts the discovery of the other members, unless that has already started. It
+// does nothing if f is nil.
+//
+// HTTP responses contain no cluster ID, so only [memberFinder.observe] can detect a replaced cluster.
 func (f *memberFinder) observeHTTP() {
 	if f != nil && f.cluster.Load() == 0 && !f.started.Load() {
 		f.wake()
@@ -87,8 +88,8 @@ func (f *memberFinder) wake() {
 	}
 }
 
-// run updates the learned endpoints periodically until ctx ends. It waits for the first response that the client receives, so that it
-// does not connect or log in before the program has made its first call.
+// run periodically discovers the endpoints of the cluster's members, until ctx ends. It starts only after the client has received its
+// first response. Otherwise, the client would connect and log in before the application's first call.
 func (f *memberFinder) run(ctx context.Context) {
 	var next <-chan time.Time
 	pause := membersRetry
@@ -174,8 +175,8 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 
 func (e *endpoint) isLearned() bool { return e.learned != identity{} }
 
-// isEndpointOf reports whether the address of e is a client address of the member m. If e came from the member list instead of the
-// configuration, the member ID that was verified at e must also be that of m.
+// isEndpointOf reports whether e is a client address of the member m. For an endpoint that the client has discovered by itself, the
+// member ID must match too.
 func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	if e.isLearned() && e.learned.member != m.ID {
 		return false
@@ -183,9 +184,9 @@ func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	return slices.Contains(toAddrs(m.ClientURLs), e.target)
 }
 
-// setOrigin checks whether the endpoint e is connected directly to the member that has sent the member list. If so, it stores e in
-// f.origin. The connection is direct if its peer address, the parameter remote, is a client address of that member. Otherwise the
-// connection passes through a proxy or a NAT, which the client must not bypass, and setOrigin returns false.
+// setOrigin checks that the endpoint e leads directly to the member that sent the member list. If so, it saves e in f.origin and
+// returns true. The remote address must be one of that member's client addresses. Any other address indicates a proxy or NAT, which the
+// client must not bypass.
 func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Addr, list *pb.MemberListResponse) bool {
 	tcp, ok := remote.(*net.TCPAddr)
 	self := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == list.Header.MemberId })
@@ -218,9 +219,8 @@ func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool
 	return slices.ContainsFunc(ips, remote.IP.Equal)
 }
 
-// learn tries the addresses addrs in order, and adds an endpoint for the first one at which the member with the given ID responds. It
-// reports whether it has added one. The URL scheme comes from the configured endpoint f.origin, so that a member list from the server
-// cannot disable TLS.
+// learn adds an endpoint for the member id, and reports whether it has succeeded. It uses the first address in addrs at which that
+// member responds. The URL scheme comes from the client's configuration, so that a server cannot disable TLS.
 func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) bool {
 	scheme, _, _ := strings.Cut(f.origin.http.base, "://")
 	for _, addr := range addrs {
@@ -242,9 +242,9 @@ func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) b
 	return false
 }
 
-// configs returns the client configurations to try for a learned address. With TLS, there is a second configuration, which accepts a
-// certificate for the host name of f.origin. It is necessary because members can share one certificate that does not list their IP
-// addresses.
+// configs returns the client configurations to try for a newly discovered member. Members can share one TLS certificate that does not
+// list their IP addresses. With TLS, a second configuration therefore verifies the certificate against the host name of a known
+// endpoint (f.origin).
 func (f *memberFinder) configs(scheme string) []*Config {
 	own := &f.client.cfg
 	if scheme != "https" {

@@ -40,8 +40,8 @@ func LoadProfile(name string) (cfg Config, err error) {
 	return cfg, err
 }
 
-// followProfile makes the client reload its endpoints and its token from the file [Config.Profile] after a failure. It skips a setting that
-// the program has overridden.
+// followProfile makes the client reload its endpoints and its token from the file [Config.Profile] after a failure. A setting is not
+// reloaded if the caller has set a different value in [Config].
 func (c *Client) followProfile() {
 	first := profile.Reload(c.cfg.Profile)
 	if first == nil {

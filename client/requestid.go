@@ -11,10 +11,8 @@ import (
 // rejects the retry of a request whose result it no longer has.
 const resultWindow = 64
 
-// requestIDs generates request IDs. A request ID consists of a client ID and a sequence number. For
-// each client ID, the store detects retries only of the last resultWindow sequence numbers. If a
-// new sequence number would make a pending request too old for this detection, requestIDs uses
-// another client ID.
+// requestIDs generates request IDs, which consist of a client ID and a sequence number. To detect retries, the store remembers a window
+// of resultWindow numbers per client ID. If a pending request would drop out of this window, new requests get another client ID.
 type requestIDs struct {
 	random func() [16]byte
 

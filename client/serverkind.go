@@ -38,7 +38,8 @@ func (c *Client) isConcord(ctx context.Context) bool {
 	return kind == concordServer
 }
 
-// findServerKind tries each endpoint once, until the kind is known. err is the error of the last request.
+// findServerKind finds out whether the server is Concord or etcd. It tries the endpoints in turn until one answers. err is the error of
+// the last request.
 func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 	for e := range c.round(ctx) {
 		if kind := serverKind(c.server.Load()); kind != unknownServer {

@@ -159,8 +159,8 @@ func (e *endpoint) loginFailure(err error) error {
 	return failure
 }
 
-// replaceToken loads a new token with [Config.LoadToken], unless another call has already replaced the token. The parameter old is the
-// gRPC metadata with the token that a failed call has sent. The result is true if the session now has another token.
+// replaceToken gets a new token from [Config.LoadToken] after a call has failed. The argument old contains the token of that call. If
+// another call has already replaced this token, nothing is loaded. The result is true if the session now has a different token.
 func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool {
 	select {
 	case s.loginLock <- struct{}{}:
@@ -213,9 +213,8 @@ func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[str
 	return false, err
 }
 
-// authEnabledSinceLogin reports whether authentication was enabled after the client's last login. That is the case if err says that
-// the server requires a user name, although that login found authentication disabled. The parameter old is the gRPC metadata from that
-// login.
+// authEnabledSinceLogin reports whether authentication was enabled after the client's last login. It is true if the client has sent no
+// token, and err says that the server now requires one. The parameter "old" is the gRPC metadata from the last login.
 func authEnabledSinceLogin(err error, old *map[string]string) bool {
 	sentNoToken := old == nil || len(*old) == 0 // old is nil if a watch has made the first login
 	return sentNoToken && errors.Is(err, kv.ErrUserEmpty)

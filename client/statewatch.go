@@ -13,10 +13,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// stateWatch implements a watch that first yields the existing keys; see [FilteredWatch.Initial]. It uses [keymirror.Run], which
-// copies keys from a source to a mirror and keeps them up to date. stateWatch has both roles. As the source, it reads and watches only
-// the keys that match the filter. As the mirror, it yields each change to the caller, and stores values only if
-// [kv.WatchRequest.PrevKV] is set.
+// stateWatch implements a watch that first yields the existing keys; see [FilteredWatch.Initial].
+//
+// It is built on [keymirror.Run], which calls it for two purposes: to read and watch the matching keys, and to pass each change to the
+// caller. stateWatch keeps values in memory only if [kv.WatchRequest.PrevKV] is set.
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
@@ -123,20 +123,19 @@ func (s *stateWatch) record(ev *kv.Event) {
 	s.known[key] = s.versionOf(&ev.KV)
 	if s.previous != nil {
 		k := ev.KV
-		// The caller owns the event and can change its bytes, so the stored value is a copy.
+		// Copy the key and the value, because the caller may modify the event.
 		k.Key = []byte(key)
 		k.Value = bytes.Clone(k.Value)
 		s.previous[key] = &k
 	}
 }
 
-// Listed is called after all keys have been read. It yields nothing, because the watch that follows starts with an empty batch, and
-// that batch tells the caller that the initial keys are complete.
+// Listed is called after all initial keys were read. It need not tell the application. The watch starts next, and its first, empty
+// batch already signals the end of the initial keys.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
-// findUnmatched corrects the events in b. These events were computed by comparing two sets of the keys that match the watch's filter:
-// the known keys, and the keys of a new read. A key that still exists but no longer matches therefore looks deleted. findUnmatched
-// changes the delete event of such a key into a put event.
+// findUnmatched corrects false delete events in b. When the watch rereads its keys, a key that no longer matches the filter looks
+// deleted. If such a key still exists, findUnmatched turns its event into a put.
 func (s *stateWatch) findUnmatched(ctx context.Context, b kv.WatchBatch) error {
 	var keys [][]byte
 	var deletes []*kv.Event

@@ -218,7 +218,8 @@ func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	return status, err
 }
 
-// MemberLevel returns the highest feature level that the programs of all members support; see [kv.Member.Level].
+// MemberLevel returns the highest feature level that every member supports; see [kv.Member.Level]. It ignores members that have not
+// started yet.
 func (c *Client) MemberLevel(ctx context.Context) (uint32, error) {
 	status, err := c.ClusterStatus(ctx)
 	lowest := uint32(0)

@@ -208,8 +208,9 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	}
 }
 
-// checkCluster returns an error if the cluster was restored or created again since the earlier streams of this watch. It compares the
-// revisions as well as the cluster ID, because a restore can retain the ID, and because etcd derives the ID from the configuration.
+// checkCluster returns an error if the cluster was restored or recreated while this watch was reconnecting. The signs are a new cluster
+// ID, or a revision that has gone backwards. The ID alone is not enough: a restore can keep it, and etcd derives it from the
+// configuration.
 func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	id := h.GetClusterId()
 	switch {
@@ -262,9 +263,8 @@ func progressRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: new(pb.WatchProgressRequest)}}
 }
 
-// wholeStream is the watch ID of a response that applies to all watches of a gRPC stream. Such a
-// response never contains Concord's header fields, so it does not show whether the server is
-// Concord or etcd.
+// wholeStream is the watch ID of a response that applies to all watches of a gRPC stream. Concord adds no header fields of its own to
+// such a response. The client therefore cannot use it to tell Concord from etcd.
 const wholeStream = -1
 
 // receive handles one response of the stream. It yields one batch for each revision with events.

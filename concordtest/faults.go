@@ -79,9 +79,8 @@ func (c *Cluster) Restart(i int) {
 	c.start(m)
 }
 
-// Add starts an additional member and returns its number when the cluster has added it
-// as a learner. The autopilot promotes the learner if the cluster has fewer voters than
-// the field Voters of concord.Settings.
+// Add starts a new member, waits until it has joined as a learner, and returns its index. The autopilot promotes the learner if the
+// cluster has fewer voters than concord.Settings.Voters.
 func (c *Cluster) Add() int {
 	c.t.Helper()
 	i := c.newMember()

@@ -219,7 +219,7 @@ func (b *Binding[T]) Changes(ctx context.Context) iter.Seq2[T, error] {
 	}
 }
 
-// Close ends the binding. Get still returns the last valid value.
+// Close stops updating the value from the store. Get still returns the last valid value.
 func (b *Binding[T]) Close() {
 	b.cancel()
 	<-b.done

@@ -15,13 +15,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Cache describes a file with the last valid values of one binding. Only File is required.
+// Cache configures a file in which a [Binding] saves its last valid configuration. Only the field File is required.
 type Cache struct {
 	// File must be in an existing directory. It gets the mode 0600, and is not encrypted.
 	File string
-	// Wait is the longest time that the start waits for the store before it uses the file; 0 means 5s.
+	// Wait is how long a new [Binding] waits for the store before it falls back to the cache file; 0 means 5s.
 	Wait time.Duration
-	// Logger receives a warning if the file is used, is erased, or cannot be read or written; nil means [slog.Default].
+	// Logger receives a warning when a [Binding] falls back to the cache file, erases it, or fails to read or write it. The default is
+	// [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -61,8 +62,8 @@ func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults
 	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))
 }
 
-// cachedFollower updates a binding and its cache file. It reads the keys again after each change, because the cache needs the
-// ID of the cluster, and watch events do not contain this ID.
+// cachedFollower keeps a decoded configuration of type T and its cache file up to date. After each change, it reads the keys again
+// instead of using the watch event. The cache needs the cluster ID, which events do not contain.
 type cachedFollower[T any] struct {
 	source source
 	decode func(*View) (T, error)
@@ -131,8 +132,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		return nil
 	}
 	gone := len(view.Keys) == 0 && !f.source.single
-	// If the store has no keys with the prefix when the binding starts, use the cached values. Otherwise the defaults would overwrite them
-	// in the cache file.
+	// If no key exists under the prefix at startup, use the cached values. Otherwise the defaults would apply, and would overwrite the
+	// cache file.
 	if starting && gone && f.fallback(ctx, b, f.source.goneError()) == nil {
 		f.last = view
 		return nil

@@ -11,12 +11,12 @@ func clone[T any](value T) T {
 	return value
 }
 
-// unshare replaces all data in v that a decoder could modify by copies. Otherwise decoding would also change the defaults and the earlier
-// values of a binding, which share these data.
+// unshare deep-copies the parts of v that a decoder could modify. Without this, decoding into v would also change the defaults and
+// earlier configurations, which share memory with v.
 func unshare(v reflect.Value) { copyContainers(v, map[any]reflect.Value{}) }
 
-// copyContainers replaces the maps and slices in v by copies. If the map copies is not nil, it also copies
-// the values to which pointers refer, and records these copies, because pointers can form a cycle.
+// copyContainers replaces the maps and slices in v with clones. To also clone the targets of pointers, pass a non-nil map as the second
+// argument. It is used to remember visited pointers, which can form a cycle.
 func copyContainers(v reflect.Value, copies map[any]reflect.Value) {
 	switch v.Kind() {
 	case reflect.Struct:
@@ -79,7 +79,8 @@ func copyTarget(p reflect.Value) reflect.Value {
 	return out
 }
 
-// copyNumber copies the digits of a number of package big, which are in unexported slices.
+// copyNumber replaces a big.Int, big.Rat or big.Float with a deep copy. These types need special handling, because their digits are in
+// unexported slices.
 func copyNumber(v reflect.Value) {
 	if !v.CanSet() {
 		return

@@ -43,8 +43,8 @@ func decode(v reflect.Value, data []byte) (err error) {
 	return err
 }
 
-// decodeKind is decode for types without their own syntax. The parameter text is data without surrounding
-// white space.
+// decodeKind parses data into v according to v.Kind(). It handles the types that have no special parser. The string "text" is data with
+// surrounding white space removed.
 func decodeKind(v reflect.Value, data []byte, text string) (err error) {
 	switch {
 	case len(data) == 0 && canBeNil(v.Kind()): // 'concord apply' writes null as an empty value
@@ -86,8 +86,8 @@ func canBeNil(k reflect.Kind) bool {
 	return k == reflect.Pointer || k == reflect.Slice || k == reflect.Map || k == reflect.Interface
 }
 
-// hasOwnType reports whether data is decoded as JSON when the Go target has the type any. Otherwise the target receives data as a string. A
-// boolean or number is decoded only if it converts back to the same text, so that the version 1.10 does not become 1.1.
+// hasOwnType decides how data is decoded into an interface{} value: as JSON (true), or as a plain string (false). Booleans and numbers
+// count as JSON only if their text is preserved. For example, the version 1.10 stays a string, because as a number it would become 1.1.
 func hasOwnType(data []byte) bool {
 	var value any
 	if json.Unmarshal(data, &value) != nil {
@@ -105,8 +105,7 @@ func hasOwnType(data []byte) bool {
 	return false
 }
 
-// isJSONFor reports whether data must be decoded as JSON into a pointer of type t. Otherwise data is parsed as the text form of the type to
-// which t points.
+// isJSONFor decides how to decode data for the pointer type t: as JSON (true), or as plain text (false).
 func isJSONFor(t reflect.Type, data []byte, text string) bool {
 	target := withoutPointers(t)
 	if reflect.PointerTo(target).Implements(reflect.TypeFor[json.Unmarshaler]()) && !decodesText(target) {
@@ -118,7 +117,8 @@ func isJSONFor(t reflect.Type, data []byte, text string) bool {
 	return json.Unmarshal(data, reflect.New(t).Interface()) == nil
 }
 
-// decodeName parses name, the last part of a key in the store, and stores the result in key, which is the key of a Go map.
+// decodeName converts the last part of a store key to a Go map key. For example, "80" from "ports/80" becomes 80 for a map[int]string.
+// It stores the result in its first argument.
 func decodeName(key reflect.Value, name string) error {
 	switch {
 	case decodesText(key.Type()):

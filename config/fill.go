@@ -21,8 +21,8 @@ func fill(target any, prefix string, keys map[string]kv.KeyValue) error {
 	return errors.Join(f.errs...)
 }
 
-// filler assigns keys to the parts of a Go value. Its methods report whether they have found a key for the
-// value. All names and paths are relative to prefix; a path is empty or ends with a slash.
+// filler fills a Go value, such as a struct, from the keys of the store. Each method reports whether it has found a matching key. The
+// methods take key names such as "db/port", and paths such as "db/" or "". Both are relative to filler.prefix.
 type filler struct {
 	prefix string
 	keys   map[string]kv.KeyValue
@@ -44,7 +44,8 @@ func (f *filler) below(path string) []string {
 	return f.names[from:to]
 }
 
-// value sets v to the value of the key with this name. Without such a key, it uses the keys below the name.
+// value fills v from the key with the given name. If there is no such key, it fills a struct or map from the keys with the prefix
+// name+"/". It reports whether it found any key.
 func (f *filler) value(v reflect.Value, name string) bool {
 	path := name + "/"
 	names := f.below(path)
@@ -80,7 +81,8 @@ func (f *filler) value(v reflect.Value, name string) bool {
 	return false
 }
 
-// fillPointer passes a copy of the target of p to fill. If fill finds a key, p then points to the copy.
+// fillPointer fills a configuration field of pointer type, without modifying the old *p. The callback fills a copy of *p, and reports
+// whether it found a key for it. Only in that case is p set to the copy.
 func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	target := copyTarget(p)
 	found := fill(target.Elem())
@@ -90,7 +92,8 @@ func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	return found
 }
 
-// fields fills a struct. The parameter outer contains the structs in which this struct is embedded.
+// fields sets the fields of the struct v from the keys below path. The last argument lists the struct types that embed v, to prevent an
+// endless recursion.
 func (f *filler) fields(v reflect.Value, path string, outer []reflect.Type) (found bool) {
 	if slices.Contains(outer, v.Type()) {
 		return false
@@ -128,7 +131,8 @@ func (f *filler) embedded(v reflect.Value, path string, outer []reflect.Type) bo
 	return false
 }
 
-// elements adds the keys with the given names, which start with path, to a copy of the map v.
+// elements fills a copy of the Go map v from the given store keys. For example, with the path "ports/", the key "ports/http" sets the
+// map element "http".
 func (f *filler) elements(v reflect.Value, path string, names []string) (found bool) {
 	t, out := v.Type(), copyMap(v)
 	used := map[any]string{} // the name for each key of the map
@@ -161,8 +165,8 @@ func (f *filler) elements(v reflect.Value, path string, names []string) (found b
 	return found
 }
 
-// elementName returns the name of the map element that is filled from the store key name; t is the element type. If an element can consist
-// of several keys, as a struct can, its name ends at the first slash after path. Otherwise the slashes are part of the element's name.
+// elementName returns the part of a key name that identifies a map element of type t. For example, take the map "m/" and the key
+// "m/a/b". If t can consist of several keys, as a struct can, the result is "m/a". Otherwise it is "m/a/b".
 func (f *filler) elementName(t reflect.Type, path, name string) string {
 	first, _, _ := strings.Cut(name[len(path):], "/")
 	_, ownKey := f.keys[path+first]
@@ -179,7 +183,8 @@ func hasParts(t reflect.Type) bool {
 	return !decodesText(t) && (t.Kind() == reflect.Struct || t.Kind() == reflect.Map)
 }
 
-// fieldName returns the name that the struct field f has in keys, after the prefix.
+// fieldName returns the key name for the struct field f: the name in its JSON tag, or else its own name in lower case. The second
+// result is false if the tag is "-".
 func fieldName(f reflect.StructField) (name string, stored bool) {
 	tag := f.Tag.Get("json")
 	name, _, _ = strings.Cut(tag, ",")

@@ -11,7 +11,8 @@ import (
 // View contains the keys that start with a prefix, at one revision.
 type View struct {
 	Revision kv.Revision
-	// Keys maps the names of the keys, without the prefix, to the keys.
+	// Keys contains the key-value pairs, indexed by key without the prefix. With the prefix "app/", the key "app/port" is in
+	// Keys["port"].
 	Keys map[string]kv.KeyValue
 	// Changed contains the names of the keys that were written or deleted since the previous view,
 	// in ascending order. In the first view, it contains all names.

@@ -13,8 +13,9 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// decodeJSON decodes a value that [Update] will write again. Update replaces a changed list as a whole, but
-// retains the unchanged members of objects. Therefore only the lists must be decoded exactly.
+// decodeJSON decodes a JSON value for [Update]. It fails if target cannot represent a JSON list exactly. Update rewrites a changed list
+// completely, and would thus store the inexact data. Objects need no such check, because Update keeps their unchanged fields as they
+// are.
 func decodeJSON(key string, data []byte, target any) error {
 	v, data := reflect.ValueOf(target).Elem(), withoutMark(data)
 	err := json.Unmarshal(data, target)
@@ -27,7 +28,8 @@ func decodeJSON(key string, data []byte, target any) error {
 	return nil
 }
 
-// onlyLists replaces all numbers and strings outside of lists by null.
+// onlyLists returns a copy of the JSON data in which all scalar values outside of arrays are null. For example, {"a":1,"b":[2]} becomes
+// {"a":null,"b":[2]}.
 func onlyLists(data json.RawMessage) json.RawMessage {
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("[")) {
 		return data
@@ -40,8 +42,7 @@ func onlyLists(data json.RawMessage) json.RawMessage {
 	return out
 }
 
-// unmarshal decodes JSON into v. Unlike [json.Unmarshal], it returns an error if it would change a part of
-// the value.
+// unmarshal decodes JSON into v. Unlike [json.Unmarshal], it returns an error if v cannot represent the data exactly.
 func unmarshal(data []byte, v reflect.Value) error {
 	if v.Kind() == reflect.Slice {
 		v.SetZero() // package json would retain fields of the earlier elements
@@ -67,8 +68,8 @@ func checkExact(v reflect.Value, data []byte) error {
 	return checkDecoded(v, exact)
 }
 
-// checkDecoded compares the decoded value v with exact, which is the same JSON with its numbers as text. It
-// finds the elements that did not fit into an array, and numbers that have lost their value.
+// checkDecoded returns an error if JSON decoding has lost data in v: list elements that do not fit into an array, or the precision of a
+// number. The second argument is the same JSON, decoded without loss by using [json.Number].
 func checkDecoded(v reflect.Value, exact any) error {
 	inInterface := false
 	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
@@ -104,8 +105,8 @@ func checkDecoded(v reflect.Value, exact any) error {
 	return nil
 }
 
-// checkFloat checks a JSON number, given as text, that was decoded into a float. If the Go field has a float type, rounding is allowed,
-// because the program expects it. If the field is an interface, package json has chosen the float type, so an integer must not be rounded.
+// checkFloat checks a JSON number that was decoded into a float. A large integer can lose digits in this conversion. That is allowed if
+// the Go field has a float type. It is an error if the field is an interface, because the application has not asked for a float.
 func checkFloat(text string, bits int, inInterface bool) error {
 	n, err := parseFloat(text, bits)
 	if err != nil || !inInterface || strings.ContainsAny(text, ".eE") {

@@ -55,9 +55,10 @@ func (s source) goneError() error {
 	return kv.Errorf(kv.NotFound, "config: all settings of %q are gone: %w", s.prefix, kv.ErrKeyNotFound)
 }
 
-// guardMissing wraps decode in a function that fails if all keys of the prefix have disappeared. A deleted prefix or a new, empty cluster
-// would otherwise switch a running program to its defaults. This check does not apply to the binding of a single key: the deletion of its
-// key selects the defaults.
+// guardMissing wraps the decode callback. The wrapper fails if all keys under the configuration's prefix have disappeared. Otherwise, a
+// deleted prefix or a new, empty cluster would reset a running application to its defaults.
+//
+// A configuration that is stored in a single key is not protected: deleting that key restores the defaults.
 func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
 	if from.single {
 		return decode
@@ -83,8 +84,8 @@ func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View)
 // probeInterval is the time between two reads that test the store, and also their time limit.
 const probeInterval = 5 * time.Second
 
-// watchStore regularly reads from the store, and sets b.outage while the store cannot confirm the value. The watch cannot
-// detect an outage, because the watch of a network client waits for another member without returning an error.
+// watchStore detects outages of the store with periodic reads, and records them in b.outage. A watch cannot detect them: a network
+// client silently waits for another member instead of returning an error.
 func (b *Binding[T]) watchStore(ctx context.Context) {
 	for retry.Sleep(ctx, probeInterval) {
 		b.mu.Lock()
@@ -94,8 +95,8 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 		if outage == nil {
 			outage = b.source.probe(limited)
 		} else if b.source.isCurrent(limited, seen) {
-			// Reads can succeed again before the watch has resumed. Therefore end the outage only when the binding has the same keys as the
-			// store.
+			// The local copy of the keys equals the store again, so the outage is over. A successful read alone would not prove this,
+			// because the watch can resume later than reads do.
 			outage = nil
 		}
 		cancel()

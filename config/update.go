@@ -51,8 +51,8 @@ func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) err
 	}
 }
 
-// changed decodes the JSON value of a key and passes it to the function change. It returns the new
-// JSON value, or nil if the function has changed nothing.
+// changed decodes the JSON value of a key, lets the callback modify it, and returns the new JSON. It returns nil if the key exists and
+// the callback has modified nothing.
 func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]byte, error) {
 	exists := current.ModRevision != 0
 	var value T
@@ -78,9 +78,8 @@ func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]
 	return merge(withoutMark(current.Value), before, after), nil
 }
 
-// merge compares the JSON values in the parameters before and after, and applies their differences
-// to the stored value. Fields that exist only in the stored value are unknown to the Go type, and
-// remain unchanged.
+// merge applies an edit to a stored JSON value. The last two arguments are the application's Go value before and after the edit, as
+// JSON. Stored fields that the Go type lacks remain unchanged.
 func merge(stored, before, after json.RawMessage) json.RawMessage {
 	if bytes.Equal(before, after) {
 		return stored
@@ -113,9 +112,11 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 	return out
 }
 
-// storedName looks up the given name in the JSON object in the parameter fields, and returns the spelling that it has there. Like package
-// json, it ignores case. It skips another spelling that also exists in the parameter old, because that spelling belongs to a different
-// struct field. If several spellings match, it returns the last one in sort order.
+// storedName returns the spelling of a name in the stored JSON object (the first argument), for example "port" for "Port". Like package
+// json, it ignores case. Of several matches, it returns the last in sort order.
+//
+// A Go struct can have both the fields "Port" and "PORT". These must not match each other, so the second argument provides the struct's
+// own field names.
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter

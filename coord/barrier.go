@@ -29,8 +29,8 @@ func (b *Barrier) Hold(ctx context.Context) error {
 // Release opens the barrier. All waiting processes continue.
 func (b *Barrier) Release(ctx context.Context) error {
 	key := []byte(b.key)
-	// The deletion has a condition, so that a late copy of the request cannot open the barrier after the next Hold. If a
-	// concurrent Hold makes the condition false, Release tries again, because only a deletion wakes the waiting processes.
+	// Make the deletion conditional on the key's current version. Otherwise, a delayed duplicate of this request could undo a later
+	// [Barrier.Hold]. Retry if a concurrent Hold has changed the key, because waiting processes wake up only when it is deleted.
 	for {
 		res, err := retry.DeleteCurrent(ctx, b.store, key, []kv.Op{{Kind: kv.OpDelete, Key: key}})
 		if err != nil || res.Succeeded {
@@ -119,8 +119,8 @@ func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) 
 // these keys from the keys of a lock.
 const participant = "/participant-"
 
-// enter creates a participant's key with an empty value, and waits until enough participants have entered to form a group. The last
-// one to enter signals this by writing a group ID to the keys of all participants of the group.
+// enter waits until enough participants have arrived at the barrier. Each participant creates a key with an empty value. The last one
+// to arrive writes the same ID to all these keys, which ends the wait. enter returns this ID.
 func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err error) {
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()
@@ -143,8 +143,8 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 	return group, err
 }
 
-// tryComplete forms a group if enough participants are waiting. It returns the group ID of the
-// participant l, or "" if l is not in a group yet.
+// tryComplete lets b.size waiting participants pass the barrier, if there are that many. It marks them with a common group ID. It
+// returns the group ID of the participant l, or "" if l must still wait.
 func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string, at kv.Revision, err error) {
 	for {
 		res, err := b.store.Range(ctx, b.participants())
@@ -162,7 +162,8 @@ func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string,
 			}
 			hasNoGroup := len(k.Value) == 0
 			if hasNoGroup && len(t.Success) < b.size {
-				// The comparison keeps two concurrent calls from assigning one participant to two groups.
+				// Participants pass the barrier in groups. Require that this participant's key is unchanged, so that concurrent calls
+				// cannot put the participant into two groups.
 				t.Compare = append(t.Compare, kv.Compare{Key: k.Key, Target: kv.CompareMod, Number: int64(k.ModRevision)})
 				t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: k.Key, Lease: k.Lease})
 				group = strconv.FormatInt(int64(k.CreateRevision), 10)

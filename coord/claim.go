@@ -26,8 +26,8 @@ func (q *Queue) next(ctx context.Context) (*Job, error) {
 	if j != nil || err != nil {
 		return j, err
 	}
-	// Idle workers wait for a lock, and only its holder watches the queue. A new job therefore
-	// wakes only one worker. If the holder crashes, the others wait for the TTL of this lock.
+	// Let only one idle worker watch the queue, so that a new job wakes only one worker. A lock selects this worker. If it crashes,
+	// another one takes over after the lock's TTL.
 	l, err := Acquire(ctx, q.store, q.name+queuekey.Waiting, TTL(min(q.opts.ttl, DefaultTTL)))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota limits the number of waiters
 		return q.waitJob(ctx)
@@ -80,8 +80,8 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 		if err != nil {
 			return nil, 0, err
 		}
-		// The watch must start at the revision of the first page. Otherwise it would miss a job of that page which becomes
-		// available while a later page is read.
+		// The caller will watch for new jobs, starting at the revision of this loop's first read. Starting later could miss a job that
+		// becomes available while the loop runs.
 		if at == 0 {
 			at = res.Revision
 		}
@@ -110,9 +110,9 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 	}
 }
 
-// unclaimed finds the jobs that no worker has claimed, and returns the last parts of their keys. jobs is one page of the queue's job keys,
-// and claims is one page of the keys with which workers claim jobs; both pages start at the same job. next is the last part of the key at
-// which the next pages start, or "" at the end of the queue.
+// unclaimed finds the jobs that no worker has claimed. It compares two range results that start at the same job: the job keys, and the
+// keys of the workers' claims. It returns the free jobs, and the key at which to continue reading ("" at the end). All returned keys
+// lack their prefix.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
 	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed := map[string]bool{}
@@ -136,8 +136,8 @@ func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (fr
 	return free, next
 }
 
-// pageStartAfter returns the start of the page that follows entry. If entry belongs to a nested queue, that page also
-// skips the other keys of the nested queue.
+// pageStartAfter returns where to continue listing jobs after the given entry. An entry with a slash, such as "a/b", belongs to a
+// nested queue. In that case, the listing skips all of "a/".
 func pageStartAfter(entry string) string {
 	parent, _, nested := strings.Cut(entry, "/")
 	if nested {
@@ -177,8 +177,8 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	return j, err
 }
 
-// unlessExhausted returns j, a job that was just claimed, if it has an attempt left. Otherwise it makes the job a dead letter and
-// returns nil.
+// unlessExhausted returns the newly claimed job j, unless j has used up all its attempts. In that case, it moves j to the permanently
+// failed jobs (dead letters) and returns nil.
 func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 	lastAttemptCrashed := j.abandoned && j.queue.opts.retries.isLast(j.Attempt-1)
 	if !lastAttemptCrashed {
@@ -193,9 +193,8 @@ func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 
 func (j *Job) key() []byte { return []byte(j.queue.name + queuekey.Jobs + j.entry) }
 
-// claim creates the key that assigns the job to this worker, and reads the job. It is safe to call claim again after an error. If
-// another worker has claimed or finished the job, claim creates no key. The caller detects this by j.lock.place.created, the create
-// revision of the key, which remains 0.
+// claim tries to assign the job to this worker by creating a lock key, and reads the job. It is safe to retry. If another worker has
+// claimed or finished the job, no key is created. The key's create revision (j.lock.place.created) then stays 0.
 func (j *Job) claim(ctx context.Context) error {
 	err := j.claimWith(ctx, j.encodeClaim())
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a full quota has room only for an empty claim
@@ -204,7 +203,7 @@ func (j *Job) claim(ctx context.Context) error {
 	return err
 }
 
-// claimWith is like claim, and stores value in the key of the claim.
+// claimWith reserves the job for this worker, by creating the job's lock key with the given value.
 func (j *Job) claimWith(ctx context.Context, value []byte) error {
 	l := j.lock
 	job := kv.Range{Key: j.key()}
@@ -221,7 +220,8 @@ func (j *Job) claimWith(ctx context.Context, value []byte) error {
 		Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: l.place.key}}, {Kind: kv.OpRange, Range: &job}},
 	}
 	if j.workerKey != nil {
-		// The worker key must not exist yet. Otherwise two copies of a call could claim two jobs for one lease.
+		// j.workerKey records which job this lease has claimed. Require that this key does not exist yet, so that a duplicate request
+		// cannot claim a second job.
 		t.Compare = append(t.Compare, kv.Compare{Key: j.workerKey, Target: kv.CompareCreate})
 		t.Success = slices.Insert(t.Success, 0, kv.Op{Kind: kv.OpPut, Key: j.workerKey, Value: []byte(j.entry), Lease: j.lease})
 	}

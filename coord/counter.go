@@ -58,7 +58,8 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 		unusable := err != nil || outOfRange
 		switch {
 		case unusable && firstAttempt:
-			// The cached value may be outdated, so it must not cause an error. The transaction reads the key again.
+			// Do not fail because of the cached value, which may be outdated. Clear the cache and retry; the transaction then reads the
+			// current value.
 			c.last = kv.KeyValue{}
 			continue
 		case err != nil:

@@ -60,8 +60,8 @@ func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
 	return l, nil
 }
 
-// checkElectionValue rejects a value that looks like the record of a lock with several holders. Other clients read the
-// mode of a lock from the value of its key, so they could then acquire the lock while the leader holds it.
+// checkElectionValue rejects a value that would allow several leaders at once. An election is a lock, and the leader's value is stored
+// in the lock key. A JSON field "concord_lock" in that value could make other clients treat the lock as shared.
 func checkElectionValue(value string) error {
 	if limit([]byte(value)) == 1 {
 		return nil

@@ -26,7 +26,7 @@ func createdAt(key []byte, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareCreate, Number: int64(rev)}
 }
 
-// fenced is a store that adds the condition held to each transaction that writes.
+// fenced is a store whose writes succeed only while a lock is held. It adds a comparison to each transaction that writes.
 type fenced struct {
 	kv.Store
 	held kv.Compare
@@ -37,10 +37,11 @@ func (f fenced) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return f.Store.Txn(ctx, t)
 	}
 	outer := kv.Txn{Compare: []kv.Compare{f.held}, Success: t.Success, ID: t.ID, Reserve: t.Reserve}
-	// A transaction with its own conditions is nested, so that its Failure branch also runs only while the lock is held.
+	// If t has conditions, nest it inside the outer transaction, which checks the lock. Both branches of t then run only while the lock
+	// is held.
 	nested := len(t.Compare) > 0
 	if nested {
-		// The outer transaction has taken over these two fields.
+		// The fields t.ID and t.Reserve were copied to the outer transaction, so clear them in the nested one.
 		t.ID = kv.RequestID{}
 		t.Reserve = nil
 		outer.Success = []kv.Op{{Kind: kv.OpTxn, Txn: &t}}

@@ -15,7 +15,7 @@ func (j *Job) Done(ctx context.Context) error {
 	return errors.Join(j.replace(ctx, nil), j.lock.Release(ctx))
 }
 
-// replace deletes the job's key and its claim key, in one transaction with the given operations.
+// replace deletes the job and this worker's lock on it. It executes the given operations in the same transaction.
 func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	t := kv.Txn{
 		Compare: []kv.Compare{j.lock.Held()},
@@ -49,8 +49,11 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	return err
 }
 
-// checkEnded determines which worker has deleted the job. It returns nil for an earlier attempt of this worker, whose response
-// was lost, and [ErrLost] for another worker. Only this worker deletes the job at the same revision as its own claim.
+// checkEnded finds out who has deleted the job. It returns nil if this worker did, but lost the response. It returns [ErrLost] if
+// another worker did.
+//
+// A worker deletes a job and its lock on that job in one transaction. So if the job still existed after this worker's lock was deleted,
+// another worker has deleted the job.
 func (j *Job) checkEnded(ctx context.Context) error {
 	s := j.queue.store
 	claim := &j.lock.place
@@ -75,8 +78,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// The revision is compacted, or the watch was rejected, so check the lease instead. If this worker's lease still exists, no other
-	// worker has received the job.
+	// The store cannot tell whether the job was deleted together with this worker's claim. For example, that revision may be compacted.
+	// Check the worker's lease instead: if it still exists, no other worker has received the job.
 	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

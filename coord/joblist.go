@@ -50,7 +50,8 @@ type JobInfo struct {
 	entry string
 }
 
-// Entry returns the last part of the job's key. Unlike the ID, it is unique, and it changes when the job fails or is retried.
+// Entry returns the last path element of the job's key. This value is unique, whereas job IDs need not be. It changes when the job
+// fails or is retried.
 func (j JobInfo) Entry() string { return j.entry }
 
 // ErrNotFailed means that a job is neither delayed nor dead, for example because another client has retried it.
@@ -61,8 +62,8 @@ func (q *Queue) Jobs(ctx context.Context) iter.Seq2[JobInfo, error] {
 	return q.JobsAfter(ctx, JobWaiting, "")
 }
 
-// JobsAfter is like [Queue.Jobs], but starts after the job with the given state and [JobInfo.Entry], which need not exist any
-// more. With [JobDead] and an empty entry, it yields all dead letters.
+// JobsAfter is like [Queue.Jobs], but continues a listing. Pass the state and the [JobInfo.Entry] of the last job seen; that job need
+// not exist any more. To list all dead letters, pass [JobDead] and "".
 func (q *Queue) JobsAfter(ctx context.Context, state JobState, entry string) iter.Seq2[JobInfo, error] {
 	return func(yield func(JobInfo, error) bool) {
 		l := jobLister{queue: q, onlyDead: state == JobDead, after: entry}
@@ -129,11 +130,12 @@ func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue,
 	return nil
 }
 
-// describe derives the state of a job from its key k and its claim.
+// describe returns the state of the job with the key k. The job is waiting, unless a key in the map "claims" marks it as running or
+// delayed.
 func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
 	j := newJobInfo(entry, k, JobWaiting)
-	// Each delivery increments the version of the key, and each result replaces the key. The version therefore counts
-	// the deliveries without a result.
+	// Count how often a worker has taken the job without reporting a result. Taking the job increments the version of its key.
+	// Reporting a result replaces the key, so the version starts at 1 again.
 	withoutResult := k.Version - 1
 	claim, claimed := claims[entry]
 	switch {
@@ -160,8 +162,8 @@ func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.K
 	return j
 }
 
-// addFailures sets Reason and Failed of each job from its stored last failure. A job that already has another reason
-// keeps it, because that failure is later.
+// addFailures reads the last recorded failure of each job, and fills in the fields Reason and Failed. A different Reason that is
+// already set describes a newer failure, and is not overwritten.
 func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 	var keys [][]byte
 	var failed []*JobInfo
@@ -195,7 +197,8 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 }
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
-	// The reason of a dead letter is in the key after it, so each letter is yielded only when the next letter is found.
+	// A permanently failed job (dead letter) has two keys: the job, and then the reason for its failure. Yield each job only when the
+	// next job is found, so that its reason has been read.
 	var dead JobInfo
 	err := l.each(ctx, queuekey.Dead, func(entry string, k kv.KeyValue) bool {
 		if !queuekey.IsEntry(entry) {
@@ -215,8 +218,8 @@ func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) erro
 	return err
 }
 
-// each calls f for each key that starts with the queue's name followed by kind, where kind is a constant such as [queuekey.Claims]. It
-// stops when f returns false.
+// each calls f for all keys of one kind in the queue, until f returns false. A kind is the part of the key that follows the queue's
+// name, such as [queuekey.Claims].
 func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, k kv.KeyValue) bool) error {
 	prefix := len(l.queue.name + kind)
 	for page, err := range l.pages(ctx, kind) {
@@ -258,8 +261,8 @@ func newJobInfo(entry string, k kv.KeyValue, state JobState) JobInfo {
 	return JobInfo{ID: id, State: state, Data: k.Value, Attempts: earlier + k.Version - 1, entry: entry}
 }
 
-// FailedJob returns the delayed job or the dead letter whose [JobInfo.Entry] is entry. The fields Reason, Failed and Delay of the
-// result are not set. If there is no such job, the error is [ErrNotFailed].
+// FailedJob looks up a failed job by its [JobInfo.Entry]. The job must be waiting for a retry or be a dead letter; otherwise the error
+// is [ErrNotFailed]. The fields Reason, Failed and Delay of the result are not set.
 func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 	if !queuekey.IsEntry(entry) {
 		return JobInfo{}, ErrNotFailed
@@ -279,13 +282,14 @@ func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 	return JobInfo{}, ErrNotFailed
 }
 
-// Retry ends the delay of a delayed job, or puts a dead letter at the end of the queue with a new count of attempts.
-// j must come from [Queue.Jobs] or [Queue.FailedJob]. For a job in another state, Retry returns [ErrNotFailed].
+// Retry makes a failed job available again. A delayed job becomes available at once. A dead letter goes to the end of the queue, and
+// its attempt count is reset. For any other job, Retry returns [ErrNotFailed]. j must come from [Queue.Jobs] or [Queue.FailedJob].
 func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	var t kv.Txn
 	switch j.State {
 	case JobDelayed:
-		// The claim must exist and have no lease. If the delay has already ended, the key can be the claim of a worker.
+		// A claim key without a lease is what delays the job, so delete that key. If the key has a lease, keep it: the delay has ended,
+		// and a worker has claimed the job.
 		claim := []byte(q.name + queuekey.Claims + j.entry)
 		t.Compare = []kv.Compare{{Key: claim, Target: kv.CompareCreate, Relation: kv.NotEqual}, {Key: claim, Target: kv.CompareLease}}
 		t.Success = []kv.Op{{Kind: kv.OpDelete, Key: claim}}
@@ -308,7 +312,8 @@ func (q *Queue) Discard(ctx context.Context, j JobInfo) error {
 	return q.changeFailed(ctx, q.deleteDead(j.entry))
 }
 
-// deleteDead returns the transaction that deletes a dead letter and its reason, if the letter exists.
+// deleteDead returns a transaction that deletes a permanently failed job (a dead letter) and its stored failure reason. The transaction
+// does nothing if the job does not exist.
 func (q *Queue) deleteDead(entry string) kv.Txn {
 	key := q.name + queuekey.Dead + entry
 	return kv.Txn{

@@ -40,15 +40,16 @@ type Job struct {
 	// ID identifies the job. It does not change when the job is delivered again.
 	ID   string
 	Data []byte
-	// Attempt is the number of deliveries of the job, including this one. With [RetryDelay] or [MaxAttempts], it omits
-	// the deliveries that failed because [Queue.Work] was stopped.
+	// Attempt counts the deliveries of the job, including this one. If [RetryDelay] or [MaxAttempts] is set, a delivery that failed
+	// because [Queue.Work] was stopped does not count.
 	Attempt int64
 
 	queue *Queue
 	entry string
 	lock  *Lock
 	lease kv.LeaseID
-	// workerKey is the key in which a [Proxy] stores the entry that its lease has claimed. It is nil for other workers.
+	// workerKey is the key that records which job the worker is running; see [Proxy.workerKey]. It is nil unless the job was claimed
+	// through a [Proxy].
 	workerKey []byte
 	// abandoned is true if the previous worker has neither finished nor returned the job.
 	abandoned bool
@@ -99,7 +100,7 @@ func (q *Queue) IsEmpty(ctx context.Context) (bool, error) {
 	return n == 0 && err == nil, err
 }
 
-// count counts the jobs. It reads no further page after the count has reached enough.
+// count returns the number of jobs in the queue. It may stop counting when it has reached the given threshold.
 func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
 	r := pager.Prefix(q.name + queuekey.Jobs)
 	r.KeysOnly = true
@@ -157,7 +158,7 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 		return j.Interrupt(ctx)
 	}
 	err := do(work, j)
-	// A worker that stops still gets time to store the result. Without a stored result, the attempt would count as a crash.
+	// Allow some time to store the job's result even after ctx has ended. Without a stored result, the attempt would count as a crash.
 	ending, endGrace := retry.WithGrace(ctx, cleanupTimeout)
 	defer endGrace()
 	if err != nil {

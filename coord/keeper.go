@@ -64,13 +64,12 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 	k.wakeAt(l.nextRenewal)
 }
 
-// maxTried is the maximum number of existing leases that a new lock tries to share. It also limits how often [Acquire]
-// starts again because its shared lease was already revoked.
+// maxTried limits how many existing leases a new lock examines to find one that it can share. It also limits the retries of [Acquire]
+// after the chosen lease turns out to be revoked.
 const maxTried = 16
 
-// borrow finds an existing lease with this TTL that several locks can share. It reserves the lock
-// key that keyOf returns for this lease; [Lease.free] ends the reservation. borrow returns nil if
-// no lease is suitable.
+// borrow finds an existing lease with this TTL for a new lock to share, or returns nil. A lock's key depends on its lease ID, and the
+// callback keyOf computes this key. borrow reserves the key until [Lease.free] is called.
 func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) *Lease {
 	t.mu.Lock()
 	k := t.byStore[s]
@@ -101,7 +100,7 @@ func (l *Lease) acceptsLock(ttl time.Duration) bool {
 	if !l.shared || l.retired || l.requested != ttl {
 		return false
 	}
-	// After a suspension of the machine, the deadline can have passed before the keeper has ended the context.
+	// Check the deadline too. If the machine has just woken from sleep, the lease may have expired although l.ctx is not canceled yet.
 	return l.ctx.Err() == nil && leaseNow().Before(l.deadline)
 }
 
@@ -156,7 +155,7 @@ func (t *keeperTable) remove(l *Lease) {
 	t.removeIdle(k)
 }
 
-// removeIdle removes the keeper k if it has no leases. The caller holds t.mu.
+// removeIdle stops k and removes it from the table, if k has no more leases to renew. The caller holds t.mu.
 func (t *keeperTable) removeIdle(k *keeper) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -12,11 +12,12 @@ import (
 // versions do not delete it with the job. The time of the failure is not stored, but computed from the remaining TTL.
 const failureTTL = 7 * 24 * time.Hour
 
-// crashReason is the failure reason of a job whose worker has lost the job's lock without finishing or returning the job. This reason
-// is not stored. It is inferred from the version of the job's key, which counts how often the job was delivered.
+// crashReason is shown as a job's failure reason if the worker reported no result. Such a failure leaves no stored reason. It is
+// detected from the version of the job's key, which increases with each attempt.
 const crashReason = "a worker has crashed, or could not store the result"
 
-// failureKey returns the key with the last failure of a job, or nil if the job has not been returned to its queue yet.
+// failureKey returns the key that stores why the last attempt of a job has failed. It returns nil if the job has never been put back
+// into its queue.
 func (q *Queue) failureKey(entry string) []byte {
 	if _, deliveries := queuekey.ParseEntry(entry); deliveries == 0 {
 		return nil
@@ -24,9 +25,9 @@ func (q *Queue) failureKey(entry string) []byte {
 	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
 }
 
-// keepFailure returns the put that stores why the job has failed, or nil if there is no reason to store. It is called when the job
-// moves to a new key. The parameter next is the last part of that key. If the parameter reason is empty, for example because the
-// worker has stopped, the job keeps the reason of its previous failure.
+// keepFailure returns a put that saves the job's failure reason when the job moves to a new key. It returns nil if there is nothing to
+// save. The parameter "next" is the last part of the new key. If no reason is given, for example because the worker was stopped, the
+// previous reason is carried over.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)

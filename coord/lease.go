@@ -71,9 +71,8 @@ func NewLease(ctx context.Context, s kv.Leaser, ttl time.Duration) (*Lease, erro
 	return l, nil
 }
 
-// leaseFor returns a lease that several locks can share, and reserves the lock key that keyOf
-// returns for this lease. A lock key consists of the lock name and the lease ID, so two locks with
-// the same name receive different leases.
+// leaseFor returns a shared lease for a lock, and creates one if necessary. keyOf must return the lock's key for a lease ID, and
+// leaseFor reserves that key. Two locks with the same name never share a lease, because they would have the same key.
 func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) (*Lease, error) {
 	ttl = cmp.Or(ttl, DefaultTTL)
 	if l := keepers.borrow(s, ttl, keyOf); l != nil {
@@ -86,8 +85,8 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start creates the lease in the store and starts renewing it. If the function keyOf is not nil, start calls it with the new lease ID,
-// and records that a lock uses the returned key; see [Lease.reserve].
+// start creates the lease in the store and starts renewing it. If the lease is for a lock, keyOf returns the lock's key; otherwise
+// keyOf is nil. start marks that key as in use; see [Lease.reserve].
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {
@@ -144,8 +143,8 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	}
 }
 
-// retireIfUsedOnce reports whether this is a shared lease that exactly one lock uses. If so, it prevents new locks from using the
-// lease, so that the caller can revoke the lease without ending other locks.
+// retireIfUsedOnce prepares a shared lease for revocation. If exactly one lock uses the lease, it bars new locks from using it, and
+// returns true. Revoking the lease then affects no other lock.
 func (l *Lease) retireIfUsedOnce() bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
@@ -209,11 +208,11 @@ func randomLeaseID() kv.LeaseID {
 // long as the lease.
 func (l *Lease) ID() kv.LeaseID { return l.id }
 
-// Context returns a context that ends before the store can delete the lease, and when
-// [Lease.Close] is called. [context.Cause] then returns [ErrLost] or [ErrReleased].
+// Context returns a context that ends when the lease is lost or closed. If renewals fail, it ends with the cause [ErrLost], before the
+// store can delete the lease. After [Lease.Close], the cause is [ErrReleased]; see [context.Cause].
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// Deadline returns the time at which the context ends unless another renewal succeeds.
+// Deadline returns the time at which the lease's context will be canceled, unless the lease is renewed before then.
 func (l *Lease) Deadline() time.Time {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
@@ -297,7 +296,7 @@ func (l *Lease) Close(ctx context.Context) error {
 	return l.closeErr
 }
 
-// revoke revokes the lease. It retries until the lease has expired.
+// revoke revokes the lease. It retries after temporary errors, but gives up once the lease has expired anyway.
 func (l *Lease) revoke(ctx context.Context) error {
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()

@@ -58,8 +58,8 @@ func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
 	return all, err
 }
 
-// listKeys reads the keys that start with keyPrefix, and returns the lock holders and waiters that these keys represent. It includes only
-// the locks whose name starts with prefix.
+// listKeys scans the keys under keyPrefix, and returns the holders and waiters of the locks that it finds. The last argument is the
+// prefix that the lock names must have.
 func listKeys(ctx context.Context, s kv.KV, keyPrefix, prefix string) ([]LockInfo, error) {
 	queues := map[string][]kv.KeyValue{}
 	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {

@@ -57,8 +57,7 @@ func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Loc
 	return acquire(ctx, s, name, r.encode, &o)
 }
 
-// acquire waits until this process holds the lock with the given name. value returns the
-// value to store in the lock's key.
+// acquire waits until this process holds the named lock. The callback supplies the value to store in the lock's key.
 func acquire(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
 	return throughOutages(ctx, o, name, func() (*Lock, error) { return acquireOnce(ctx, s, name, value, o) })
 }
@@ -79,8 +78,8 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 			return l, nil
 		}
 		_ = l.Release(ctx) // if this fails, the lease expires
-		// A shared lease can have been revoked without the knowledge of this process. Another lease then helps, unless the
-		// caller has chosen the lease.
+		// The lock may have reused the lease of another lock, without knowing that this lease was already revoked. In that case, retry
+		// with another lease, unless the caller has supplied the lease.
 		revokedBeforeEntry := l.place.created == 0 && errors.Is(err, errRevoked)
 		mayChangeLease := o.lease == nil && tries < maxTried
 		if !revokedBeforeEntry || !mayChangeLease {
@@ -100,9 +99,8 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
 	case kv.CallerOf(ctx) != nil || !reflect.ValueOf(s).Comparable():
-		// Create a lease only for this lock, instead of sharing one with other locks. Sharing is not possible if ctx names a caller,
-		// because callers can have different permissions. It is also not possible if the store s cannot be a map key, because shared
-		// leases are looked up by their store.
+		// This lock needs its own lease. A lease cannot be shared if ctx carries a user identity, because users have different
+		// permissions. It also cannot be shared if s is not comparable, because the store is the map key for shared leases.
 		l.ownsLease = true
 		l.lease, err = NewLease(ctx, s, o.ttl)
 	default:
@@ -117,8 +115,7 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 	return l, nil
 }
 
-// create calls the function put, and retries it after temporary errors. That function must create
-// the lock's key and set l.place.created.
+// create runs the callback, which must create the lock's key and set l.place.created. It retries the callback after temporary errors.
 func (l *Lock) create(ctx context.Context, put func() error) error {
 	return l.retry(ctx, func() error {
 		err := put()
@@ -160,7 +157,8 @@ func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 			}
 			keys, revision, err := l.place.read(ctx)
 			if err != nil {
-				// blocking must stay unchanged. The empty result of a failed read would mean that this client holds the lock.
+				// Keep the old list of blocking keys. A failed read returns an empty list, which would mean that this client holds the
+				// lock.
 				return err
 			}
 			blocking = keys
@@ -255,8 +253,8 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 		return nil
 	}
 	err := l.deleteKey(ctx)
-	// The store can execute a put with an unknown outcome after this deletion. The key would then block the lock for as
-	// long as other locks keep the lease alive, so the lease takes over the deletion.
+	// The lock key can remain: the deletion may fail, or a put with an unknown outcome may be applied after it. The key would block the
+	// lock as long as other locks keep the shared lease alive. So let each lease renewal retry the deletion.
 	keyMayRemain := err != nil || l.createUnknown
 	if keyMayRemain {
 		l.lease.free(ctx, l.place.key, l.place.store)
@@ -286,16 +284,17 @@ func (l *Lock) deleteKey(ctx context.Context) error {
 	})
 }
 
-// deleteIf returns a transaction that deletes the key in the given comparison only if the comparison is true. An unconditional delete
-// could remove the key of a later holder, for two reasons. First, all workers use the same key to claim a job. Second, a delayed
-// duplicate of the request can arrive after this process has acquired the lock again.
+// deleteIf returns a transaction that deletes the lock key own.Key if the comparison is true. The comparison keeps it from releasing a
+// newer lock with the same key. For example, another worker may have claimed the same job. Or this process may have locked again before
+// a duplicate of the request arrives.
 func deleteIf(own kv.Compare) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{own}, Success: []kv.Op{{Kind: kv.OpDelete, Key: own.Key}}}
 }
 
-// attachedTo returns the transaction condition that the given key is attached to the given lease. Locks share leases, so a later lock
-// could create the same key with the same lease, and the condition would be true again. To prevent this, the caller must not let other
-// locks of the lease use the key yet; see [Lease.free].
+// attachedTo returns a transaction condition that is true if the key is attached to the lease.
+//
+// Locks share leases, so a later lock could create the same key with the same lease, and would also meet the condition. The caller must
+// therefore keep the key reserved; see [Lease.free].
 func attachedTo(key []byte, lease kv.LeaseID) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareLease, Number: int64(lease)}
 }

@@ -48,9 +48,9 @@ func (o *options) check(name string) error {
 // exclusively wait in the same queue, so that shared locks cannot delay them without end.
 func Shared() Option { return func(o *options) { o.slots = shared } }
 
-// Slots allows up to n clients to hold the lock at the same time. Clients may use different values
-// of n. The limit for a waiting client is then the smallest n among itself, the holders, and the
-// clients before it in the queue. A holder never loses the lock because of a later client.
+// Slots allows up to n clients to hold the lock at the same time. If clients use different values of n, a waiting client obeys the
+// smallest one. It considers its own n, and those of the holders and of the clients ahead of it. A holder never loses the lock because
+// of a later client.
 func Slots(n int) Option {
 	return func(o *options) {
 		o.slots = n
@@ -68,9 +68,11 @@ func TTL(d time.Duration) Option { return func(o *options) { o.ttl = d } }
 // Try makes [Acquire] and [Do] return [ErrHeld] instead of waiting for the lock.
 func Try() Option { return func(o *options) { o.try = true } }
 
-// KeepWaiting lets a client that only waits survive outages of any length, including one that began before the call. If its lease
-// expires, it waits again at the end of the queue instead of returning [ErrLost]. The option applies to locks, elections,
-// [Queue.Next] and [DoubleBarrier.Enter], but not together with [Try] or [WithLeaseOf].
+// KeepWaiting makes a waiting call outlast any outage of the store, even one that began before the call. If the client's lease expires
+// meanwhile, the client rejoins the wait queue at its end, instead of returning [ErrLost].
+//
+// The option applies to locks, elections, [Queue.Next] and [DoubleBarrier.Enter]. It has no effect together with [Try] or
+// [WithLeaseOf].
 func KeepWaiting() Option { return func(o *options) { o.keepWaiting = true } }
 
 // WithLeaseOf attaches the lock to the lease l instead of a new lease. [Lock.Release] then deletes

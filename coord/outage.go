@@ -8,9 +8,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// throughOutages calls the function wait and returns its result. With the option [KeepWaiting], it calls the function again after an
-// outage of the store or the loss of the lease. If the store is out of space at the first call, throughOutages returns that error.
-// Once it has begun to retry, it also retries after this error.
+// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries after an outage of the store or the
+// loss of the lease.
+//
+// An out-of-space error is final if the first attempt returns it. In later attempts, it causes another retry.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
 	keepsWaiting := o.keepWaiting && !o.try && o.lease == nil

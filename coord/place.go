@@ -26,8 +26,8 @@ type place struct {
 	created kv.Revision
 }
 
-// before returns a range request for the keys of this lock, newest first. last is the
-// highest create revision to include. The request returns at most (p.limit + more) keys.
+// before builds a request that reads the lock's wait queue, newest key first. It selects the keys that were created at or before the
+// given revision. Its limit is p.limit plus the last argument.
 func (p *place) before(last kv.Revision, more int) *kv.Range {
 	prefix := []byte(p.name + "/")
 	r := &kv.Range{
@@ -83,8 +83,8 @@ func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revisio
 	return p.list(ctx, p.before(p.created, 1))
 }
 
-// list executes the range request r, and returns the keys of the clients that this client must wait
-// for. If this client has already created its key, that key must be the first result of r.
+// list reads the lock's wait queue, and returns the keys of the clients that this client must wait for. If this client is already in
+// the queue, its own key must be the first result of the request r.
 func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	for {
 		res, err := p.store.Range(ctx, *r)
@@ -133,9 +133,8 @@ func (p *place) check(ctx context.Context) (at kv.Revision, err error) {
 	return res.Revision, nil
 }
 
-// ofLock returns the keys in res that belong to this lock. res can also contain keys of other locks
-// whose names start with the name of this lock. The result complete is false if res was truncated
-// by the limit of the request.
+// ofLock returns the keys in res that belong to this lock. A read for the lock "a" can also return keys of the lock "a/b". The boolean
+// result is false if res is truncated (res.More).
 func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) {
 	keys = slices.DeleteFunc(res.KVs, func(k kv.KeyValue) bool {
 		name, ok := lockOf(&k)
@@ -144,9 +143,11 @@ func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) 
 	return keys, !res.More
 }
 
-// blocking returns nil if this client holds the lock. Otherwise it returns a list of keys, and the client must wait until one of them
-// is deleted. The parameter keys contains the lock keys of the clients that are ahead of this client in the wait queue, newest first.
-// It may be truncated after p.limit keys.
+// blocking returns the keys that keep this client from getting the lock, or nil if it holds the lock. The client must wait until one of
+// them is deleted.
+//
+// The argument lists the keys of the clients that are ahead in the lock's queue, newest first. The list may be cut off after p.limit
+// keys.
 func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	if len(keys) >= p.limit {
 		return keys[:p.limit]
@@ -156,8 +157,8 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The client that owns keys[i] allows at most n holders of the lock, and at least n clients are ahead of this client in the queue.
-		// This client must therefore wait until keys[i] or one of n-1 other keys is deleted.
+		// The client that created keys[i] has limited the lock to n holders, and at least n clients are ahead of us in the queue.
+		// Return n of their keys, including keys[i]. We must wait until one of these keys is deleted.
 		if i < n {
 			return keys[:n]
 		}

@@ -21,8 +21,8 @@ type Proxy struct {
 	Wait time.Duration
 }
 
-// Key returns the name of the key that represents p.Lease in the lock with the given name. The key exists while the lease holds the
-// lock or waits for it.
+// Key returns the store key with which the owner of p.Lease holds the named lock, or waits for it. The key exists only during that
+// time.
 func (p Proxy) Key(ctx context.Context, name string) (string, error) {
 	own, err := p.find(ctx, name)
 	return string(own.key), err
@@ -34,8 +34,8 @@ type Holder struct {
 	Token kv.Revision
 }
 
-// Acquire acquires a lock. The options [Shared], [Slots] and [Info] have an effect. If Acquire
-// has waited and returns [ErrHeld], the lease keeps its place among the waiting clients.
+// Acquire acquires the named lock for p.Lease. It supports the options [Shared], [Slots] and [Info]. If Acquire waits without success,
+// it returns [ErrHeld], but the client keeps its place in the lock's queue.
 func (p Proxy) Acquire(ctx context.Context, name string, opts ...Option) (Holder, error) {
 	o := newOptions(opts)
 	r, err := newRecord(&o)
@@ -45,7 +45,8 @@ func (p Proxy) Acquire(ctx context.Context, name string, opts ...Option) (Holder
 	return p.acquire(ctx, name, r.encode(new(process)))
 }
 
-// Campaign is like [Proxy.Acquire] for an election. If the lease is already a candidate, its value does not change.
+// Campaign is like [Proxy.Acquire], but for an election. If a candidate with the proxy's lease already exists, that candidate keeps its
+// old value.
 func (p Proxy) Campaign(ctx context.Context, name, value string) (Holder, error) {
 	if err := cmp.Or(new(options).check(name), checkElectionValue(value)); err != nil {
 		return Holder{}, err
@@ -53,8 +54,8 @@ func (p Proxy) Campaign(ctx context.Context, name, value string) (Holder, error)
 	return p.acquire(ctx, name, []byte(value))
 }
 
-// Check succeeds if the lease holds a lock. The error is [ErrHeld] while the lease waits, and [ErrLost]
-// if it neither holds the lock nor waits.
+// Check succeeds if the client with the lease p.Lease holds the named lock. It returns [ErrHeld] if the client is still waiting for the
+// lock, and [ErrLost] if it is neither holding nor waiting.
 func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	own, err := p.find(ctx, name)
 	if err != nil {
@@ -73,7 +74,7 @@ func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	return Holder{Key: string(own.key), Token: own.created}, nil
 }
 
-// Proclaim publishes a new value of the leader with the given fencing token.
+// Proclaim replaces the value that the leader of an election publishes. token must be the fencing token of that leader.
 func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, value string) error {
 	own, err := p.find(ctx, name)
 	if err = cmp.Or(checkElectionValue(value), err); err != nil {
@@ -86,8 +87,8 @@ func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, val
 	return err
 }
 
-// find returns the [place] of p.Lease in the wait queue of the named lock. The field created of the result is 0 if the lease neither
-// holds the lock nor waits for it.
+// find looks up the key with which p.Lease holds the named lock, or waits for it. If there is no such key, place.created is 0 in the
+// result.
 func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	own := &place{store: p.Store, name: name, key: []byte(lockKey(name, p.Lease))}
 	decimal := fmt.Appendf(nil, "%s/%d", name, int64(p.Lease)) // as some clients of etcd write it
@@ -102,7 +103,8 @@ func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	return own, err
 }
 
-// acquire creates the key of the lease with the given value, unless the key exists. It then waits for the lock for at most p.Wait.
+// acquire joins the queue for the lock by creating a key for p.Lease with the given value, unless that key exists. It then waits up to
+// p.Wait for the lock.
 func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, error) {
 	own, err := p.find(ctx, name)
 	if err != nil {
@@ -132,7 +134,7 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 			}
 			continue
 		}
-		// The deletion of the own key also ends the wait, so that the caller learns of the end of its lease.
+		// Also watch this client's own key. It is deleted when the lease ends, and the wait must then stop.
 		watched := append(blocking, kv.KeyValue{Key: own.key})
 		if err := own.wait(waiting, watched, at); err != nil {
 			return Holder{}, cmp.Or(context.Cause(waiting), err)
@@ -140,8 +142,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	}
 }
 
-// enter adds p.Lease to the wait queue of a lock by creating its key. Unlike [place.enter], it sends at most one write request, so that the
-// whole call of the Proxy needs only one request ID.
+// enter joins the wait queue of a lock by creating a key with the lease p.Lease. Unlike [place.enter], it sends at most one write, so
+// it needs only one request ID.
 func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	own.limit = limit(value)
 	if p.Wait == 0 {
@@ -149,7 +151,8 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 		if err != nil {
 			return err
 		}
-		// A concurrent copy of the call can have created the key of this lease.
+		// Do not return ErrHeld if one of the lock's keys belongs to the caller's own lease. A duplicate of this request may have just
+		// created that key.
 		hasEntered := slices.ContainsFunc(blocking, func(k kv.KeyValue) bool { return k.Lease == p.Lease })
 		if len(blocking) > 0 && !hasEntered {
 			return ErrHeld

@@ -7,10 +7,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Claim claims a job of the queue with the given name and options, or returns nil if no job becomes available. A lease receives only
-// one job of a queue: further calls return the same job, or [ErrLost] once that job has been finished or returned.
+// Claim takes a job from the named queue. It returns nil if none is available within p.Wait.
 //
-// The context of the job's lock does not end when the lease expires, and the lock has no [Lock.Lease].
+// Each lease gets only one job per queue. Repeated calls return the same job, or [ErrLost] after that job was finished or given back.
+//
+// The job's lock does not track the lease: it has no [Lock.Lease], and its context does not end when the lease expires.
 func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, error) {
 	q := NewQueue(p.Store, name, opts...)
 	j, err := p.resume(ctx, q)
@@ -43,8 +44,8 @@ func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, erro
 	return j, err
 }
 
-// StopClaims prevents the lease from receiving a job of the queue from now on, even through a call of [Proxy.Claim] that is still
-// running. A job that the lease has already received is not affected.
+// StopClaims stops the named queue from giving jobs to the worker that holds p.Lease. This includes calls of [Proxy.Claim] that are
+// still running. The worker keeps a job that it has already received.
 func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	q := NewQueue(p.Store, name)
 	if err := q.opts.check(name); err != nil {
@@ -58,8 +59,8 @@ func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	return err
 }
 
-// workerKey returns the key that stores which job of q the lease has claimed. The key does not end with the plain lease ID,
-// because it would then be the key of a lock.
+// workerKey returns the key that records which job this worker has claimed. The lease ID at its end has the prefix "lease-". A key that
+// ends with a bare lease ID would be mistaken for a lock.
 func (p Proxy) workerKey(q *Queue) []byte {
 	return []byte(q.name + queuekey.Workers + "lease-" + p.Lease.String())
 }
@@ -81,8 +82,8 @@ func (p Proxy) tryClaim(ctx context.Context, q *Queue, entry string) (*Job, erro
 	return j.unlessExhausted(ctx)
 }
 
-// resume returns the job that an earlier call has claimed for this lease, or nil if there is none. If that job has used all its
-// attempts, it becomes a dead letter, and the result is nil.
+// resume returns the job that was already claimed with the proxy's lease, or nil. If that job has no attempts left, resume moves it to
+// the dead letters and returns nil.
 func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 	j, err := p.claimed(ctx, q)
 	if j == nil {

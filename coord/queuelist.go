@@ -30,8 +30,8 @@ type QueueInfo struct {
 	DeadSince time.Time `json:"dead_since,omitzero" doc:"The time of the oldest dead letter."`
 }
 
-// ListQueues returns the queues that have jobs or dead letters and whose keys start with prefix, sorted by name. It counts
-// jobs as with [OnlyAddedJobs], and reads all keys with the prefix, without their values.
+// ListQueues returns the queues under a key prefix, sorted by name. It omits queues that have neither jobs nor dead letters. Only keys
+// in the format of [Queue.Add] count as jobs; see [OnlyAddedJobs]. ListQueues reads all keys with the prefix, but not their values.
 func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error) {
 	c := jobCounter{queues: map[string]QueueInfo{}, claims: map[string]kv.LeaseID{}}
 	r := pager.Prefix(prefix)
@@ -47,8 +47,8 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter counts the jobs of queues. It needs the keys in ascending order. In this order, each claim precedes its job,
-// older entries precede newer ones, and the idle workers are last.
+// jobCounter counts the jobs of queues. It must receive the keys in ascending order, because it relies on this sequence within a queue:
+// first the keys that assign jobs to workers, then the jobs from old to new, then the keys of idle workers.
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key
@@ -60,7 +60,7 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 		return
 	}
 	key := string(k.Key)
-	// The key of a queue has the form NAME/KIND/ENTRY. start and end are the positions of the slashes around KIND.
+	// Queue keys have the form NAME/KIND/ENTRY, for example mail/jobs/ENTRY. Find the last two slashes.
 	end := strings.LastIndexByte(key, '/')
 	start := strings.LastIndexByte(key[:max(end, 0)], '/')
 	if start < 1 || !queuekey.IsEntry(key[end+1:]) {

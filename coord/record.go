@@ -16,8 +16,8 @@ import (
 // shared is a special value of options.slots. It requests a shared lock.
 const shared = 0
 
-// record is the JSON value of a lock's key. The keys of elections, and the lock keys of other
-// client libraries, have different values. Such keys are treated as exclusive locks.
+// record is the JSON value that a client stores in its lock key. Elections and other client libraries use other formats. A key with
+// another format counts as an exclusive lock.
 type record struct {
 	// Lock is exclusive, shared or slots.
 	Lock string `json:"concord_lock"`
@@ -63,8 +63,8 @@ func (r record) encode(p *process) []byte {
 	return value
 }
 
-// claimRecord is the JSON value of the key with which a worker claims a job. The value is empty instead if the quota for the queue's
-// keys was full, or if the worker uses an older version of this package.
+// claimRecord describes the worker that runs a job. It is stored as JSON in the key that claims the job. That key has an empty value if
+// the queue's quota was full, or if the worker runs an older version.
 type claimRecord struct {
 	Started time.Time `json:"started"`
 	Host    string    `json:"host,omitempty"`

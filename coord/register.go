@@ -61,7 +61,8 @@ func register(ctx context.Context, s kv.Store, key, value string, o *options) er
 		}
 		err = retry.Do(ctx, backoff(), func() error { return waitMissing(ctx, s, key) })
 		if errors.Is(err, kv.ErrPermissionDenied) {
-			// A caller that may only write cannot observe the key. The key stays registered without this check.
+			// Without read permission, this client cannot notice a deletion of the key. Leave the key registered, and just wait until
+			// ctx ends.
 			<-ctx.Done()
 		}
 		if err != nil {

@@ -86,9 +86,8 @@ func (j *Job) Fail(ctx context.Context, reason string) error {
 	return j.requeue(ctx, j.Attempt, 0, reason)
 }
 
-// fail puts a failed job back into the queue, or makes it a dead letter. The parameter cause is the error of the job's handler, the
-// function that was passed to [Queue.Work]. The parameter stopped is true if the context of Work has ended. fail returns an error if
-// the worker should pause before its next job.
+// fail handles a failed job: it puts the job back into the queue, or makes it a dead letter. The arguments are the job's error, and
+// whether the context of [Queue.Work] has ended. fail returns an error if the worker should pause before its next job.
 func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
 	hasRetryOptions := p.hasDelay || p.maxAttempts > 0
@@ -148,14 +147,16 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 	return j.endMove(ctx, err, delay, reason)
 }
 
-// delayClaim returns the operation that keeps all workers from a job until the delay has passed. key is the job's claim key.
+// delayClaim returns the operation that delays a queue job. The operation writes the job's lock key with the delay as its TTL. No
+// worker can take the job until that key expires.
 func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
 
-// beginMove cancels the contexts of the job before the job is moved to another key. This must happen first, because another worker can
-// receive the moved job before this worker has the response. beginMove returns a context for the request that moves the job, because
-// ctx can be one of the canceled contexts.
+// beginMove cancels the job's contexts before the job is moved to another key. Canceling afterwards would be too late, because another
+// worker may already have received the job.
+//
+// This can cancel ctx too, so beginMove returns a new context for the move.
 func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFunc) {
 	if j.workerKey == nil { // the worker of a Proxy has its contexts in another process
 		j.lock.cancel(ErrReleased)
@@ -166,13 +167,14 @@ func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFun
 	return forCleanup(ctx)
 }
 
-// fullDelay is the minimum delay of a failed job that cannot be moved to another key because the store is out of space.
+// fullDelay is the minimum time before a failed job is delivered again if the store is out of space.
 const fullDelay = 5 * time.Second
 
-// endMove releases the lock of a job after an attempt to move the job to another key. The parameter moved is the error of that
-// attempt. If the move has failed because the store is out of space, endMove leaves the job under its old key and delays its next
-// delivery. Otherwise the job would be delivered again at once and block the later jobs. Those jobs must run, because finishing them
-// frees space.
+// endMove releases the job's lock after an attempt to move the job to another key. The parameter "moved" is the error of that attempt,
+// or nil.
+//
+// If the store was too full for the move, the job keeps its place in the queue and would block later jobs. endMove then delays the job,
+// so that later jobs can run and free space.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
 	if errors.Is(moved, kv.ErrNoSpace) {
 		l := j.lock
@@ -183,7 +185,7 @@ func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, rea
 	return errors.Join(moved, j.lock.Release(ctx))
 }
 
-// moveToDead replaces the job with a dead letter, in one transaction with the operations more.
+// moveToDead replaces the job with a dead letter. Any given operations run in the same transaction.
 func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, more ...kv.Op) error {
 	key := j.queue.name + queuekey.Dead + queuekey.NewEntry(time.Now(), j.ID, attempts)
 	ctx, cancel := j.beginMove(ctx)

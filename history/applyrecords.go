@@ -17,8 +17,10 @@ import (
 
 func isRecord(key []byte) bool { return bytes.HasPrefix(key, []byte(applyrecord.Prefix)) }
 
-// resolveRecord prepares an old apply record for being written again, and returns other keys unchanged. In a stored record, the
-// revision 0 means the revision of the record itself, so resolveRecord replaces each 0 by the real number.
+// resolveRecord prepares a metadata key of 'concord apply' for an undo. It returns other keys unchanged.
+//
+// In the metadata, the revision 0 means "the revision that wrote this metadata". That would be wrong after the undo has rewritten the
+// key. So each 0 is replaced by k.ModRevision.
 func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	if k == nil || !isRecord(k.Key) {
 		return k
@@ -32,9 +34,10 @@ func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	return &resolved
 }
 
-// updateRecords updates the apply records after the undo has written keys at the revision rev. Each key then belongs to the
-// configuration that owned it in the restored state. The records are written in separate transactions, because a caller that
-// may write the keys often may not write the records.
+// updateRecords updates the ownership records of 'concord apply' after an undo has written keys at revision rev. Each key then belongs
+// to the configuration that owned it in the restored state.
+//
+// The update is not part of the undo's transaction, because many callers may write the keys but not the records.
 func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revision) error {
 	past := p.Request.To
 	if past == 0 {
@@ -68,7 +71,8 @@ func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revis
 	return nil
 }
 
-// permittedRecords reads those records of 'concord apply' that the caller is permitted to read.
+// permittedRecords reads the lists in which 'concord apply' tracks the keys that it owns. It skips lists for which the caller has no
+// read permission.
 func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[string]*kv.KeyValue, error) {
 	records, denied := map[string]*kv.KeyValue{}, map[string]bool{}
 	for _, c := range p.Changes {
@@ -89,8 +93,8 @@ func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[strin
 	return records, nil
 }
 
-// maxRecordReads is the maximum number of prefixes that permittedRecords tries to read. It limits the requests of a caller who
-// may read no apply record.
+// maxRecordReads limits how many prefixes permittedRecords reads. That method searches for the records in which 'concord apply' lists
+// its keys, and tries another prefix if access is denied. Without the limit, a caller without permissions would send many requests.
 const maxRecordReads = 32
 
 func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision) (map[string]*kv.KeyValue, error) {
@@ -107,8 +111,8 @@ func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision
 	}
 }
 
-// restoredEntries returns the entries that an apply record (see package applyrecord) must have after an undo. The entries for the keys that
-// the undo has written come from record.Old, with updated revisions. All other entries come from record.New.
+// restoredEntries computes which keys a configuration owns after an undo; see package applyrecord. For reverted keys, it uses the past
+// ownership list (record.Old), and updates the revisions in it. For all other keys, it uses the current list (record.New).
 func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries []applyrecord.Entry, changed bool) {
 	find := func(key []byte) *Change {
 		if i, ok := slices.BinarySearchFunc(written, key, func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }); ok {

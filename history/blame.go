@@ -23,10 +23,10 @@ type BlameRequest struct {
 // BlameResult is the result of [Blame].
 type BlameResult struct {
 	Revision kv.Revision
-	// Keys contains the keys in key order. It can be empty although more follow.
+	// Keys contains one page of keys, in key order. A page can be empty even if it is not the last one; see Next.
 	Keys []LastChange
-	// Gaps contains the ranges of revisions that are missing from the history, and that explain why [LastChange.Record] is nil for some
-	// keys.
+	// Gaps lists ranges of revisions that are missing from the history. If a key was last changed in such a range, its
+	// [LastChange.Record] is nil.
 	Gaps []kv.HistoryGap
 	// Next is the key at which the rest starts, or nil.
 	Next []byte

@@ -76,8 +76,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// Call Violations only to fill p.exempt with the required keys that the undo may delete, and then retry. If a real violation
-			// remains, the retry fails.
+			// The undo may have failed only because it deletes keys that a schema normally requires. p.Violations finds out which of
+			// these deletions are allowed, and stores them in p.exempt. Retry with these exemptions; any other violation fails again.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -115,8 +115,8 @@ func (c *Change) growth() (n int) {
 	return n
 }
 
-// mark returns a context with a [kv.Author] that tells the history what the undo reverts. first is the revision of the first transaction of
-// the undo, or 0 if the context is for this first transaction.
+// mark returns a context that labels a transaction as an undo in the history; see [kv.Author]. An undo can need several transactions.
+// The parameter "first" is the revision of the undo's first transaction, or 0 if that transaction has not run yet.
 func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {
@@ -125,7 +125,8 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// If the undo reverts a single change, set Reverts to the newest revision of that change, which can consist of several transactions.
+	// Set author.Reverts if the undo reverts a single change. A large change can span several revisions, which Author.Continues links.
+	// Use the newest of these revisions.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision

@@ -14,12 +14,11 @@ type keyEvent struct {
 	kv.KeyChange
 	revision kv.Revision
 	author   *kv.Author
-	// prevFromMemory is true if the history record lacks the previous value of the key, and Prev was read from the old revisions in the
-	// store's memory instead.
+	// prevFromMemory is true if Prev was read from the in-memory MVCC store, because the history record lacks the key's previous value.
 	prevFromMemory bool
 }
 
-// keyUndo contains the changes of one key that matter for an undo of selected revisions.
+// keyUndo contains the history of one key for an undo: the changes to revert, and the other changes since then.
 type keyUndo struct {
 	// selected contains the changes to revert. others contains the changes that are not selected and that follow the oldest
 	// selected change. Both lists are sorted newest first.
@@ -29,8 +28,8 @@ type keyUndo struct {
 
 func (k *keyUndo) oldest() *keyEvent { return &k.selected[len(k.selected)-1] }
 
-// needsRecords reports whether the undo must read the later history of the key to detect a conflicting change. The current state of the key
-// is not always enough, because another client may have written the same value again, and a deleted key has no revision.
+// needsRecords reports whether the undo must search the history for later changes of the key. The key's current state can hide such
+// changes. For example, a client may have written the same value again, or created and deleted the key.
 func (k *keyUndo) needsRecords() (needed bool) {
 	if newest := &k.selected[0]; newest.Omitted == 0 && !equal(newest.New, k.current) {
 		return false
@@ -50,8 +49,8 @@ type keyState struct {
 	origin *keyEvent
 }
 
-// conflict returns the reason why the key must not be reverted, or "". The reason is Changed if a change that is not being undone is still
-// in effect, and Unverified if a gap in the history can hide such a change.
+// conflict returns why the key cannot be reverted safely, or "". [Changed] means that the undo would overwrite an unrelated write.
+// [Unverified] means that such a write may be hidden in a gap of the history.
 func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	events := append(slices.Concat(k.selected, k.others), keyEvent{KeyChange: kv.KeyChange{Prev: k.current}, revision: base + 1})
 	slices.SortStableFunc(events, func(a, b keyEvent) int { return cmp.Compare(a.revision, b.revision) })
@@ -74,14 +73,14 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	return ""
 }
 
-// hidesKeys reports whether a gap of [kv.SeriesMain] overlaps the range of revisions [from, to]. A key without a lease or TTL can then have
-// been created and deleted between these revisions without a record.
+// hidesKeys reports whether a key without a lease or TTL could have been created and deleted unnoticed in the revisions [from, to].
+// This is possible if the history of ordinary changes ([kv.SeriesMain]) has a gap there.
 func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
 }
 
-// originOf returns the change that originally wrote the value which the key has after the change e. This is e itself, unless e restores or
-// repeats an earlier change. states contains the earlier states, oldest first.
+// originOf traces the value of e back to the change that introduced it. If e is an undo or a repeated write, that is an earlier change.
+// Otherwise it is e itself. The second argument lists the key's earlier states, oldest first.
 func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
@@ -98,9 +97,8 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	return e
 }
 
-// repeats reports whether a second write of the same value only repeats the first write, and is not a separate change. The parameters are
-// the authors of the two writes. The result is true if both authors are the same client, this client is not anonymous, and the second write
-// has no new [kv.Author.Message].
+// repeats reports whether a second write of the same value merely repeats the first write. The arguments are the authors of the two
+// writes. They must be the same client, and not anonymous. The second [kv.Author.Message] must be empty or equal to the first.
 func repeats(later, first *kv.Author) bool {
 	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
 		(later.Message == "" || later.Message == first.Message)

@@ -16,12 +16,13 @@ type DiffRequest struct {
 	Key, End []byte
 	// From and To are the revisions of the old and the new state. To can be 0 for the latest revision.
 	From, To kv.Revision
-	// Limit is the maximum number of changes and unknown keys; 0 means no limit. With a limit, the result also
-	// ends after [kv.HistoryPageBytes].
+	// Limit is the maximum number of keys in the result, including keys whose state is unknown; 0 means no limit. If Limit is set, the
+	// result also ends when its size reaches [kv.HistoryPageBytes].
 	Limit int
 	// Start is the [Difference.Next] of the previous result, or nil.
 	Start []byte
-	// Reserve limits the memory for the result; nil means no limit. It is called with the total size so far.
+	// Reserve is called as the result grows, with its total size in bytes. It can return an error to limit the memory use. If it is
+	// nil, there is no limit.
 	Reserve func(bytes int64) error
 }
 
@@ -67,8 +68,10 @@ func Diff(ctx context.Context, s Store, r DiffRequest) (Difference, error) {
 	return d, err
 }
 
-// compareStates passes each key that differs or is unknown to visit, until visit returns false or an error. The keys and values are copies,
-// so that they do not keep the whole page of results in memory.
+// compareStates compares the keys at the revisions r.From and r.To. It calls visit for each key that differs, or whose state is
+// unknown. It stops when visit returns false or an error.
+//
+// visit receives copies, so keeping one key does not keep a whole range response in memory.
 func compareStates(
 	ctx context.Context, s Store, r DiffRequest, visit func(c Change, unknown kv.Omission) (more bool, err error),
 ) (to kv.Revision, gaps []kv.HistoryGap, err error) {
@@ -161,8 +164,10 @@ func (c *cursor) key() []byte {
 	return nil
 }
 
-// take returns the state of key, and advances the cursor past it. If the key does not exist at the cursor's revision, k is nil. key must
-// not sort after the result of [cursor.key].
+// take returns the state of the given key, and moves the cursor past that key. If the key does not exist, both results are zero. If its
+// state is unknown, k is nil and the second result gives the reason.
+//
+// The caller must not skip keys: the argument must be <= [cursor.key].
 func (c *cursor) take(key []byte) (k *kv.KeyValue, unknown kv.Omission) {
 	switch {
 	case len(c.kvs) > 0 && bytes.Equal(c.kvs[0].Key, key):

@@ -15,7 +15,7 @@ import (
 // Position is a place between two records of the history, from which a [Follower] can continue. It is valid on all members, and for queries
 // with the same filters. The zero value is before all records.
 type Position struct {
-	// epoch is the time, in milliseconds, at which the history started or the cluster was last recovered.
+	// epoch is when the cluster began to record its history, or the time of its last disaster recovery. The unit is milliseconds.
 	epoch    int64
 	revision kv.Revision
 	// For an administrative change, index is the Raft log index of the change, and count is its position among the changes of that log
@@ -60,7 +60,7 @@ type Batch struct {
 	More     bool
 }
 
-// Follower reads records from old to new, each once. It is not safe for concurrent use.
+// Follower reads the records of the change history, oldest first, and returns each record once. It is not safe for concurrent use.
 type Follower struct {
 	journal kv.History
 	query   kv.HistoryQuery
@@ -72,13 +72,15 @@ type Follower struct {
 	gaps []kv.HistoryGap
 }
 
-// followItems limits the size of a batch. If a batch covers several revisions and has more records and key changes than this, it is split.
+// followItems is the maximum number of records plus key changes in one batch of a [Follower]. A single revision is never split, so it
+// can exceed this limit.
 const followItems = 20_000
 
-// NewFollower returns a Follower for the history records that q selects after the given position. It ignores the revisions and the limit of
-// q. If the recording of the history has restarted since that position, the Follower reports a gap and continues with the first record. If
-// h is a network client and records have expired on the member that it queries, the Follower tries to read them from the other endpoints of
-// the client.
+// NewFollower returns a Follower for the history records that match q, after the given position. It ignores all revision fields of q,
+// and q.Limit.
+//
+// If the cluster has since begun a new history, the Follower reports a gap and reads the new history from its start. If h is a network
+// client, and records have expired on one member, the Follower tries the client's other endpoints.
 func NewFollower(h kv.History, q kv.HistoryQuery, after Position) *Follower {
 	q.Revisions, q.Limit, q.Continue, q.Level = nil, kv.MaxHistoryLimit, "", kv.Strong
 	return &Follower{journal: h, query: q, at: after, span: 1000}
@@ -104,8 +106,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	}
 	for _, g := range slices.Backward(gaps) {
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
-			// Skip a gap in the history if it was already reported, or lies before the follower's position. Also skip a gap that affects
-			// every [kv.Series], because the function resume reports such gaps.
+			// Do not report a history gap twice, or if it ends before the current position. Gaps that affect every kind of record
+			// (g.Series == 0) are reported by resume() instead.
 			continue
 		}
 		if g.Reason == kv.GapMissing && g.Holder != "" {
@@ -122,8 +124,9 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	return b, nil
 }
 
-// resume returns the empty batch with which a [Follower] continues at the position p. If the cluster was restored or recovered after p, the
-// cluster may have reused revision numbers. The batch then has an earlier position, and reports a gap in the history.
+// resume checks whether a [Follower] can continue reading the history at p. It returns a Batch without records, whose position says
+// where to continue. Normally this is p. But a restored or recovered cluster may have reused revision numbers. The Batch then has an
+// earlier position, and reports a gap in the history.
 func resume(p Position, status *kv.HistoryStatus) Batch {
 	b := Batch{Position: p}
 	started := max(status.Started.UnixMilli(), 0)
@@ -169,8 +172,8 @@ func (b *Batch) add(records []kv.HistoryRecord) {
 	}
 }
 
-// read returns the history records of a range of revisions, newest first. The parameter from is the first revision of the range, and the
-// result last is its last revision. Each record contains all its changes.
+// read returns the next batch of history records, newest first. The batch covers the revisions [from, last]; read chooses its end. Each
+// record contains all its changes.
 func (f *Follower) read(
 	ctx context.Context, from, latest kv.Revision,
 ) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {
@@ -196,8 +199,8 @@ func (f *Follower) read(
 	return q.MaxRevision, p.records, p.gaps, err
 }
 
-// part collects the records and the gaps from all pages of one history query. The field items is the number of records plus the number of
-// their key changes; it is used to limit the memory.
+// part is the combined result of one paginated history query. Its field "items" counts the records plus their key changes, so that the
+// memory use can be limited.
 type part struct {
 	records []kv.HistoryRecord
 	gaps    []kv.HistoryGap
@@ -232,8 +235,8 @@ type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }
 
-// fill adds to p the history records that have expired on the queried member but still exist on another one. For each affected [kv.Series],
-// it uses the member with the most records. If the client cannot reach that member, p keeps the [kv.HistoryGap], which names that member.
+// fill completes p with history records that have expired on the queried member, but still exist on another. For each [kv.Series], it
+// uses the member with the most records. If that member is unreachable, the gap remains, and its field Holder names that member.
 func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
 	others, ok := f.journal.(journals)
 	hasHolder := func(g kv.HistoryGap) bool { return g.Holder != "" }

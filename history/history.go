@@ -21,7 +21,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Store is a store with its journal. The client of package client is a Store. For an embedded member, use [Join].
+// Store is a key-value store that also provides the history of its changes. A *client.Client implements Store. For an embedded member,
+// use [Join].
 type Store interface {
 	kv.Store
 	kv.History
@@ -91,8 +92,8 @@ func equal(a, b *kv.KeyValue) bool {
 
 func isTemporary(k *kv.KeyValue) bool { return k != nil && (k.Lease != 0 || k.Expires != 0) }
 
-// isHidden reports whether a result omits key. Reserved keys are omitted, unless the start of the requested range, first, is
-// itself a reserved key.
+// isHidden reports whether a key must be omitted from a result. Keys with [kv.ReservedPrefix] are omitted, unless "first", the start of
+// the requested range, has that prefix too.
 func isHidden(key, first []byte) bool {
 	return bytes.HasPrefix(key, []byte(kv.ReservedPrefix)) && !bytes.HasPrefix(first, []byte(kv.ReservedPrefix))
 }
@@ -109,8 +110,7 @@ func addGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	return all
 }
 
-// mainGap returns the first gap in the history that can hide the creation or deletion of an ordinary key without a lease or TTL. It returns
-// nil if there is no such gap.
+// mainGap returns the first history gap that affects ordinary keys, which have no lease or TTL. It returns nil if there is none.
 func mainGap(gaps []kv.HistoryGap) *kv.HistoryGap {
 	for i := range gaps {
 		if gaps[i].Series == 0 || gaps[i].Series == kv.SeriesMain {

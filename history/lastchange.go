@@ -14,8 +14,8 @@ import (
 // LastChangeError reports that a request to undo the caller's last change has failed, because it is not certain which change the caller
 // means. The caller must specify the revisions instead.
 type LastChangeError struct {
-	// Revisions contains the revisions of the change that the error message describes, in ascending order. It is set only if an undo can
-	// revert this change. There can be more than [MaxRevisions].
+	// Revisions lists, in ascending order, the revisions of the change that Err describes. It is empty if that change cannot be undone.
+	// It can have more than [MaxRevisions] elements.
 	Revisions []kv.Revision
 	// Err has the message and the code.
 	Err error
@@ -37,21 +37,21 @@ type ownChange struct {
 	keys      []kv.KeyChange
 }
 
-// lastChange is the state of a search for the caller's newest change that has not been undone. The search reads the caller's changes from
-// new to old. An undo and the change directly before it cancel each other, like a pair of brackets. The result is the first change outside
-// of all such pairs.
+// lastChange searches the history backwards for the caller's newest change that has not been undone. Each undo cancels one earlier
+// change. For example, after "A, B, C, undo, undo", the result is A.
 type lastChange struct {
 	empty Plan
-	// open contains the undos that the search has found, but whose reverted changes it has not reached yet. The search reads the history
-	// from new to old.
+	// The field "open" lists the undos whose reverted change the search has not reached yet. The search goes backwards in time, so it
+	// finds an undo before the change that was undone.
 	open []*ownChange
 	// seen contains the first revision of each change that the search has examined so far.
 	seen map[kv.Revision]bool
-	// undone contains the key changes of all undos that the search has found so far, newest first.
+	// undone lists the key changes that the caller's undo operations have made, newest first. It grows as the history is read
+	// backwards.
 	undone []kv.KeyChange
 }
 
-// forLastChange returns the plan for the newest change of the caller that is not reverted yet.
+// forLastChange plans an undo of the caller's most recent change. It skips changes that were already undone.
 func (p Plan) forLastChange(ctx context.Context) (*Plan, error) {
 	l := lastChange{empty: p, seen: map[kv.Revision]bool{}}
 	var gaps []kv.HistoryGap
@@ -82,8 +82,7 @@ func (p Plan) forLastChange(ctx context.Context) (*Plan, error) {
 	return nil, &LastChangeError{Err: kv.Errorf(kv.NotFound, "%s", text)}
 }
 
-// checkGapsAfter returns an error if one of the gaps in the history can hide a change after the revision rev. The gaps of every [kv.Series]
-// count.
+// checkGapsAfter returns an error if the history may lack a change of any kind after the revision rev.
 func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
 	for _, g := range gaps {
 		if max(g.From, g.To) > rev || g.Series == kv.SeriesAdmin && g.To == rev {
@@ -135,8 +134,9 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 	return c.revisions, c.checkIntended()
 }
 
-// checkStillUndone returns an error if a key has changed since the caller's last undo of this key. The search for the caller's last change
-// skips changes that were undone, but after a later write such a change may be in effect again.
+// checkStillUndone verifies that the caller's earlier undos are still in effect. The search for the caller's last change relies on
+// this, because it skips undone changes. It is an error if a key has changed since its undo: that write may have brought the undone
+// change back.
 func (l *lastChange) checkStillUndone(ctx context.Context) error {
 	var names [][]byte
 	newest := map[string]*kv.KeyChange{}
@@ -159,8 +159,7 @@ func (l *lastChange) checkStillUndone(ctx context.Context) error {
 
 func hasEffect(c kv.KeyChange) bool { return c.Omitted != 0 || !equal(c.Prev, c.New) }
 
-// checkReverts verifies that c, which is an undo, has reverted the given change completely. It returns an error if c has not written every
-// key that the given change has written.
+// checkReverts checks that c is a complete undo of the given change. It returns an error if c has reverted only some of the keys.
 func (c *ownChange) checkReverts(target *ownChange) error {
 	written := map[string]bool{}
 	for _, k := range c.keys {
@@ -174,8 +173,8 @@ func (c *ownChange) checkReverts(target *ownChange) error {
 	return nil
 }
 
-// checkIntended returns an error if c might not be the change that the caller wants to undo. Examples are a change of a lock, which a
-// client makes automatically, and a change that another anonymous client may have made.
+// checkIntended returns an error if c might not be the change that the user wants to undo. For example, c could be an automatic write
+// to a lock, or a write by another anonymous client.
 func (c *ownChange) checkIntended() error {
 	rev, plain := c.revisions[len(c.revisions)-1], false
 	for _, k := range c.keys {
@@ -204,8 +203,8 @@ func isAnonymous(a *kv.Author) bool {
 	return a.User == "" && a.Name == "" && slices.Contains(remote, a.Interface)
 }
 
-// read collects the transactions of one change of the caller. first is the revision of the first transaction, and last is the history
-// record of the last one.
+// read loads one change that the caller has made. A change, such as an import, can consist of several transactions. The arguments are
+// the revision of its first transaction and the history record of its last one.
 func (l *lastChange) read(ctx context.Context, first kv.Revision, last *kv.HistoryRecord) (*ownChange, error) {
 	c := &ownChange{last: last, revisions: []kv.Revision{last.Revision}}
 	if first < last.Revision {

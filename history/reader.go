@@ -24,8 +24,8 @@ type Reader struct {
 	page    kv.PastRangeResult
 	unknown map[string]kv.Omission
 	gaps    []kv.HistoryGap
-	// hidden is a range of revisions that is missing from the history, and in which a requested key may have been deleted. A read can then
-	// lack this key. hidden is nil if there is no such range.
+	// The field "hidden" is a gap in the history that may hide keys, or nil. If a key was deleted during the gap, a read at an earlier
+	// revision can miss that key.
 	hidden *kv.HistoryGap
 }
 
@@ -89,9 +89,10 @@ func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 	return unknown, slices.Clone(r.gaps)
 }
 
-// Err returns an error that wraps [kv.ErrHistoryGap] if the result of an earlier read of r lacks keys, or may lack keys. For a read of a
-// key range, Err ignores gaps in the history of [kv.SeriesBusy], although keys with a lease or TTL can have been deleted in such a gap.
-// [Reader.Missing] lists these gaps too.
+// Err returns an error that wraps [kv.ErrHistoryGap] if earlier reads may have missed keys.
+//
+// One case causes no error: a range read may miss keys with a lease or TTL, if the history lacks records of frequent writes
+// ([kv.SeriesBusy]). Use [Reader.Missing] to see these gaps too.
 func (r *Reader) Err() error {
 	unknown, gaps := r.Missing()
 	r.mu.Lock()
@@ -162,7 +163,8 @@ func (r *Reader) readJournal(ctx context.Context, read kv.Range) (res kv.RangeRe
 	return res, nil
 }
 
-// load reads the page that begins at the key start into the cache, unless the cached page already covers this key.
+// load fetches one page of range results from the history, beginning at the given key, and caches it in r.page. It does nothing if
+// r.page already covers that key.
 func (r *Reader) load(ctx context.Context, read *kv.Range, start []byte) error {
 	want := kv.PastRange{
 		Key: bytes.Clone(start), End: bytes.Clone(read.End), Revision: read.Revision, Limit: kv.MaxHistoryLimit, Level: read.Level,
@@ -180,8 +182,8 @@ func (r *Reader) load(ctx context.Context, read *kv.Range, start []byte) error {
 	return err
 }
 
-// noteMissing records the unknown keys of the cached page from first up to, but not including, last. It also records the gaps that can
-// affect the page. If last is nil, the range has no upper bound.
+// noteMissing remembers why the result for the keys in [first, last) may be incomplete. It takes two things from the cached result
+// r.page: the keys with an unknown past state, and the gaps in the history. If last is nil, the range has no upper bound.
 func (r *Reader) noteMissing(first, last []byte) {
 	for _, u := range r.page.Unknown {
 		if bytes.Compare(u.Key, first) >= 0 && (last == nil || bytes.Compare(u.Key, last) < 0) {
@@ -203,7 +205,7 @@ func inBounds(r *kv.Range, k *kv.KeyValue) bool {
 		k.CreateRevision >= r.MinCreate && (r.MaxCreate == 0 || k.CreateRevision <= r.MaxCreate)
 }
 
-// sortResult applies the order and then the limit of r to keys in key order.
+// sortResult sorts res.KVs as r.Sort requests, and then truncates it to r.Limit. The input must be sorted by key.
 func sortResult(res *kv.RangeResult, r *kv.Range) {
 	slices.SortStableFunc(res.KVs, func(a, b kv.KeyValue) int {
 		if r.Sort.Order == kv.Descending {

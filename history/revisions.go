@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// forRevisions returns the plan that reverts revisions.
+// forRevisions returns a plan that undoes the changes made in the given revisions.
 func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan, error) {
 	p.Request.Revisions = slices.Compact(slices.Sorted(slices.Values(revisions)))
 	changes, err := p.readRecords(ctx)
@@ -50,12 +50,12 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 	return &p, p.skipUnchecked(ctx)
 }
 
-// partDistance limits the search of [Plan.findOtherParts]: it looks for the next transaction of the same change only within this many
-// revisions.
+// partDistance is the number of revisions that [Plan.findOtherParts] looks ahead. It searches them for further transactions of one
+// large change, such as an import.
 const partDistance = 200
 
-// findOtherParts detects whether the request selects only some of the transactions of one change, such as an import. If so, it
-// sets p.partOf to the first revision of this change.
+// findOtherParts checks whether the undo would revert only a part of a change. A large change, such as an import, consists of several
+// transactions. If some are not selected, p.partOf is set to the first revision of the change.
 func (p *Plan) findOtherParts(ctx context.Context) error {
 	for i := range p.Records {
 		if first := p.Records[i].Author.Continues; first != 0 && !slices.Contains(p.Request.Revisions, first) {
@@ -179,7 +179,7 @@ func (p *Plan) revert(ctx context.Context, k *keyUndo, conflict Reason) error {
 	case conflict == "" || p.Request.Force:
 		return p.add(ctx, Change{oldest.Key, k.current, oldest.Prev})
 	case isTemporary(k.current) && isTemporary(oldest.Prev) && keyclass.Of(k.current) != "":
-		// A running client has written its temporary key again, for example the key of a lock or a service instance.
+		// Skip the key without reporting a conflict. It is a temporary key, such as a lock, that a running client has written again.
 		p.skip(oldest.Key, Temporary)
 	default:
 		p.skip(oldest.Key, conflict)

@@ -9,8 +9,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Violations returns the changes that violate a schema. The undo may delete a required key if it also deletes all other keys of an optional
-// map that contains the key, or all other keys of the schema. It may also do so if a map replaces a value, or a value replaces a map.
+// Violations returns the planned changes that violate a schema.
+//
+// The undo may delete a required key, such as "tls/cert", together with all of its optional parent "tls". It may also delete all keys
+// under a schema, or replace a single value with nested keys, or the reverse.
 func (p *Plan) Violations(ctx context.Context) (all []kv.Violation, _ error) {
 	var store kv.Store = p.store
 	if j, ok := store.(joined); ok {
@@ -31,7 +33,7 @@ func (p *Plan) Violations(ctx context.Context) (all []kv.Violation, _ error) {
 	return all, nil
 }
 
-// leavesKeys reports whether a key in a range exists after the undo.
+// leavesKeys reports whether the range from key to end will contain any key after the undo.
 func (p *Plan) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
 	byKey := func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }
 	first, _ := slices.BinarySearchFunc(p.Changes, key, byKey)

@@ -9,11 +9,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// instanceUndo contains the planned changes of the keys of one service instance. Each of them can be nil.
+// instanceUndo contains the changes that an undo plans for the three keys of a service instance. A field is nil if its key does not
+// change.
 type instanceUndo struct{ instance, check, health *Change }
 
-// skipUnchecked skips the keys of each service instance that the undo would leave without the health check that it needs.
-// Such an instance would stay up after its server has stopped.
+// skipUnchecked keeps the undo from leaving a service instance without a health check that it needs. Such an instance would never be
+// marked as down. The undo therefore skips all keys of that instance.
 func (p *Plan) skipUnchecked(ctx context.Context) error {
 	undos := map[servicekey.Ref]instanceUndo{}
 	for i := range p.Changes {
@@ -44,8 +45,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The leader deletes a health check whose key is older than the key of its service instance. If the undo creates the instance, the
-		// check therefore remains only if the same transaction writes both keys.
+		// The leader deletes a health check that is older than its service instance. So if the undo recreates an instance, the check
+		// survives only if the undo writes both in one transaction.
 		checkSurvives := instance.Old != nil || u.check != nil && atomic
 		hasCheck := check.New != nil && checkSurvives
 		unchecked[ref] = !hasCheck && needsCheck(instance, check, u.health)
@@ -60,8 +61,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 	return nil
 }
 
-// needsCheck reports whether a service instance must have a health check after the undo. The parameters are the changes of the three keys
-// of the instance. If health is nil, the instance is treated as having no stored health state.
+// needsCheck reports whether a service instance must have a health check after the undo. An instance has three keys: registration,
+// health check and health state. Each argument holds one of them, before and after the undo. The last argument may be nil.
 func needsCheck(instance, check Change, health *Change) bool {
 	switch {
 	case instance.New == nil:
@@ -70,14 +71,14 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// A client that writes keys directly can create an instance that has no lease, no TTL and no health check. If the instance is already
-	// like that, the undo does not need to add a check.
+	// A service instance without a lease or TTL normally needs a health check. Make an exception if it already had none of the three
+	// before the undo. A client can create such an instance by writing its keys directly.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
 	return !hasNeither
 }
 
-// changeOf returns *planned, the change that the undo plans for key. If planned is nil, it reads the key and returns a [Change] with this
-// state as both Old and New. A key that the caller may not read counts as missing.
+// changeOf returns the state of a key before and after the undo. If a planned change is given, that is the result. Otherwise the key
+// stays as it is, so Old and New both hold its current state. A key that the caller may not read counts as missing.
 func (p *Plan) changeOf(ctx context.Context, planned *Change, key []byte) (Change, error) {
 	if planned != nil {
 		return *planned, nil

@@ -26,8 +26,10 @@ type UndoRequest struct {
 	Revisions []kv.Revision
 	// To is a past revision; the undo restores the state that the keys had at this revision. If To is set, Key must be set too.
 	To kv.Revision
-	// Key and End select the keys, see [kv.Range]. If the field Revisions is set, an empty Key selects all keys that those revisions have
-	// changed. If the field To is set, keys below [kv.ReservedPrefix] are omitted, unless Key starts with this prefix.
+	// Key and End select the keys to revert; see [kv.Range].
+	//
+	// With [UndoRequest.Revisions], an empty Key selects all keys that those revisions have changed. With [UndoRequest.To], keys below
+	// [kv.ReservedPrefix] are reverted only if Key starts with that prefix.
 	Key, End []byte
 
 	// Force makes the undo also revert keys that have changed again after the revisions that it undoes.
@@ -35,12 +37,14 @@ type UndoRequest struct {
 	// Partial permits an undo that reverts only some of the keys. The undo then skips the keys that have changed again, and those whose old
 	// value is unknown.
 	Partial bool
-	// Base is the revision that the undo treats as the current state of the keys; 0 means the latest. To commit exactly the changes that a
-	// user has seen in a plan, pass the [Plan.Request] of that plan, in which Base is set.
+	// Base is the revision that the undo treats as the current state; 0 means the latest.
+	//
+	// Planning an undo fills in this field in [Plan.Request]. To commit exactly the changes of a previewed plan, submit its Request
+	// again.
 	Base kv.Revision
 
-	// Limits are the limits of the store for one transaction. The default is the result of the store's method
-	// RequestLimits, which the client has, or else the default of [kv.Limits].
+	// Limits are the store's limits for one transaction. By default, they are requested from the store if it has a method
+	// RequestLimits, as the network client does. Otherwise the defaults of [kv.Limits] apply.
 	Limits kv.Limits
 	// Reserve limits the memory for the plan; nil means no limit. It is called with the total size so far.
 	Reserve func(bytes int64) error
@@ -52,12 +56,13 @@ const MaxRevisions = revisionsPerQuery
 // Reason is the reason why an undo does not revert a key.
 type Reason string
 
-// Reasons for which an undo skips a key: the lease or TTL of its old state has ended, or the key belongs to a running client.
+// Reasons why an undo skips a key. Either the version to restore would have expired by now, or a running client owns the key.
 const (
 	LeaseEnded Reason = "lease_ended"
 	TTLEnded   Reason = "ttl_ended"
 	Temporary  Reason = "temporary"
-	// Coordination: the key belongs to a lock, a queue or a service. An undo that restores an earlier state leaves such keys unchanged.
+	// Coordination means that the key belongs to a lock, a queue or a service. An undo skips such keys when it restores an earlier
+	// state.
 	Coordination Reason = "coordination"
 )
 
@@ -68,8 +73,8 @@ const (
 	Purged   Reason = "purged"
 	InGap    Reason = "gap"
 	TooLarge Reason = "too_large"
-	// Unverified: a gap in the history can hide a later change of the key. Like Changed, this reason does not occur with
-	// [UndoRequest.Force].
+	// Unverified means that the history has a gap, so it is unknown whether the key was changed again later. [UndoRequest.Force]
+	// overrides both Unverified and [Changed].
 	Unverified Reason = "unverified"
 	// Unchecked: the key belongs to a service instance that would be left without its health check.
 	Unchecked Reason = "unchecked"
@@ -98,8 +103,8 @@ type Skipped struct {
 
 // Plan contains the writes of an undo. It is not safe for concurrent use.
 type Plan struct {
-	// Request is the original request, with Base and Limits filled in. If the request selects the caller's last change, Revisions contains
-	// the revisions of that change.
+	// Request is the original request, with its fields Base and Limits filled in. For a request to undo the caller's last change,
+	// Request.Revisions is filled in too.
 	Request UndoRequest
 	// Records contains the history record of each revision to undo, with its time and author, newest first.
 	Records []kv.HistoryRecord
@@ -107,8 +112,8 @@ type Plan struct {
 	// Keys that already have this state are not written.
 	Changes []Change
 	Skipped []Skipped
-	// Gaps contains the ranges of revisions that are missing from the history and can hide changed keys. Such a gap prevents the undo,
-	// unless it lacks only records of [kv.SeriesBusy] (frequent, automatic writes).
+	// Gaps lists the revision ranges that are missing from the history. A gap can hide key changes, so it prevents the undo. However,
+	// the undo is allowed if only frequent, automatic writes ([kv.SeriesBusy]) are missing.
 	Gaps []kv.HistoryGap
 	// Recorded is false if the history is disabled. The state to restore then comes from the old revisions that the store has in memory.
 	Recorded bool
@@ -119,14 +124,15 @@ type Plan struct {
 	exclude []string
 	memory  budget
 	leases  map[kv.LeaseID]bool // whether the lease exists
-	// now is a reading of the cluster time, and clockRead is the local time at which this reading was taken. Both are zero if no key of the
-	// undo has a TTL.
+	// These two fields describe the same moment, in cluster time and on the local clock. Both are zero unless the undo involves a key
+	// with a TTL.
 	now       kv.Time
 	clockRead time.Time
-	// oldRecords contains the records of 'concord apply' as they were in the state that the undo restores. It is nil until they are needed.
+	// 'concord apply' stores a list of the keys that each configuration owns. oldRecords caches these lists as they were at the
+	// revision that the undo restores. It is nil until first use.
 	oldRecords map[string]*kv.KeyValue
-	// partOf is set if a change, such as an import, consists of several transactions and the undo reverts only some of them. It is the
-	// revision of the first transaction of that change.
+	// partOf is set if the undo reverts only a part of a larger change, such as some transactions of an import. It is the first
+	// revision of that larger change.
 	partOf kv.Revision
 	// exempt contains the keys that a schema requires, but that the undo may delete. It is nil until Violations is called.
 	exempt schemaplan.Exempt
@@ -142,8 +148,8 @@ func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 		return nil, err
 	}
 	status, err := s.HistoryStatus(ctx)
-	// A member that runs an older version does not support the history. If the request sets the field To, the undo can still restore that
-	// past revision, from the old revisions that the member has in memory.
+	// Older Concord servers have no history on disk, and return kv.Unsupported. An undo to a specific revision (r.To) can still work,
+	// because the server may have that revision in memory.
 	if err != nil && (r.To == 0 || kv.CodeOf(err) != kv.Unsupported) {
 		return nil, err
 	}
@@ -225,7 +231,7 @@ func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 
 func (p *Plan) skip(key []byte, why Reason) { p.Skipped = append(p.Skipped, Skipped{key, why}) }
 
-// add adds a write to the plan, unless the key that it would restore had a lease or TTL that has ended since.
+// add appends the write c to the undo plan. It skips c if the value to restore had a lease or TTL that has ended by now.
 func (p *Plan) add(ctx context.Context, c Change) error {
 	ended, err := p.ended(ctx, c.New)
 	switch {
@@ -240,7 +246,8 @@ func (p *Plan) add(ctx context.Context, c Change) error {
 	return nil
 }
 
-// ended returns LeaseEnded or TTLEnded if the lease or the TTL of k, an old state of a key, has ended. Otherwise it returns "".
+// ended checks whether k, an old version of a key, would have expired by now. It returns the cause (LeaseEnded or TTLEnded), or "" if k
+// would still exist.
 func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	if !isTemporary(k) {
 		return "", nil
@@ -272,9 +279,9 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	return "", nil
 }
 
-// Check returns an error if [Plan.Commit] would refuse the undo because some keys cannot be reverted. The error wraps [ErrConflict] or
-// [kv.ErrHistoryGap]. It wraps neither if the only problem is that a service instance would be left without its health check; see
-// [Unchecked].
+// Check returns an error if [Plan.Commit] would refuse the undo because some keys cannot be reverted. The error normally wraps
+// [ErrConflict] or [kv.ErrHistoryGap]. It wraps neither if the only problem is that a service instance would be left without its health
+// check; see [Unchecked].
 func (p *Plan) Check() error {
 	if p.Request.Partial {
 		return nil
@@ -309,7 +316,7 @@ func conflictError(format string, args ...any) error {
 	return &kv.Error{Code: kv.FailedPrecondition, Message: fmt.Sprintf(format, args...), Err: ErrConflict}
 }
 
-// coordinates reports whether running programs use the keys of a class to coordinate, as with locks, queues and services.
+// coordinates reports whether keys of this class belong to a coordination feature, such as locks, queues or service discovery.
 func coordinates(class kv.KeyClass) bool { return class != "" && class != kv.ClassInternal }
 
 var cautions = map[kv.KeyClass]string{

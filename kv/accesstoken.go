@@ -142,9 +142,10 @@ type AccessToken struct {
 	// request with the token, rounded down to an hour. It is zero if that member
 	// has received no such request since its start.
 	LastUsed time.Time
-	// Machine is the name of a machine if this token is the root token of that machine. Creator is the [Caller.User] that created the
-	// token. Origin is the machine whose root token created this token, directly or through other tokens. All three are empty for a token
-	// that was created below feature level 3.
+	// These fields say where the token comes from. They are empty for tokens created below feature level 3.
+	//
+	// If this is a machine's root token, Machine is the name of that machine. Creator is the [Caller.User] that created the token. If a
+	// machine's root token created this token, directly or through other tokens, Origin is the name of that machine.
 	Machine, Creator, Origin string
 	// Limits is set by [CallerAdmin.ChangeToken].
 	Limits TokenLimits
@@ -164,9 +165,9 @@ type NewAccessToken struct {
 	// TTL is the lifetime of the token in cluster time, at most [MaxTTL]. 0 means that
 	// the token does not expire.
 	TTL time.Duration
-	// Machine is the name of a machine if the new token is to be the root token of that machine. Such a token must have the role root and
-	// no TTL. If a token with this ID already exists without a machine name, the store creates no token and only records the name. Machine
-	// is ignored while the feature level of the cluster is below 3.
+	// Machine is the optional name of a machine. The token becomes that machine's root token, so it must have the role root and no TTL.
+	// If the token already exists without a machine, the request sets its machine and changes nothing else. Clusters below feature
+	// level 3 ignore this field.
 	Machine string
 }
 
@@ -288,8 +289,8 @@ func TokenIDOf(ctx context.Context) *TokenID {
 	return id
 }
 
-// NoTokenMark is the value of [Caller.Token] until the token has been checked. [TokenID.Mark] never
-// returns this value for a valid token, so the store rejects a caller whose token was not checked.
+// NoTokenMark is a placeholder in [Caller.Token] for a token that was not checked yet. It matches no valid token (see [TokenID.Mark]),
+// so the store rejects such a caller.
 const NoTokenMark = 1<<64 - 1
 
 // tokenUser is the prefix of [Caller.User] for access tokens.

@@ -76,9 +76,8 @@ type AutopilotStatus struct {
 // ReadSettings is an optional interface of a [Cluster] that returns and changes the [ReadRules].
 type ReadSettings interface {
 	ReadRules(ctx context.Context) (ReadRules, error)
-	// ChangeReadRules applies the non-nil fields of c. For an invalid value, it returns an error with the code [InvalidArgument]. If a
-	// startup option of the members sets how long old revisions are retained, an attempt to change that retention returns an error with the
-	// code [FailedPrecondition].
+	// ChangeReadRules applies the non-nil fields of c. An invalid value fails with the code [InvalidArgument]. The retention of old
+	// revisions cannot be changed if a startup option of the members sets it. Such a change fails with the code [FailedPrecondition].
 	ChangeReadRules(ctx context.Context, c ReadChange) error
 }
 
@@ -90,8 +89,8 @@ type ReadRules struct {
 	// History is how long old revisions remain available to reads and watches. 0 retains almost none, and [MaxTTL] retains all. The setting
 	// does not affect the recorded history of changes on disk; see [History].
 	History time.Duration
-	// HistoryBytes limits the size of the old revisions that the store keeps in memory. If the total size of the current keys is greater,
-	// that size is the limit instead.
+	// HistoryBytes limits the memory for old revisions. The effective limit is the greater of HistoryBytes and the total size of the
+	// current keys.
 	HistoryBytes int64
 }
 
@@ -157,7 +156,7 @@ type HealthReporter interface {
 	Conditions() []Condition
 }
 
-// Condition is a condition that a member must meet to serve requests.
+// Condition is the result of one check of whether a member can serve requests.
 type Condition struct {
 	// Name identifies the condition, as in "caught_up". It never changes.
 	Name string

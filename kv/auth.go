@@ -62,14 +62,15 @@ func WithCaller(ctx context.Context, c Caller) context.Context {
 	return &callerContext{ctx, c, nil}
 }
 
-// CallerOf returns the caller of ctx, or nil for calls of the embedding program itself.
-// The result must not be modified.
+// CallerOf returns the [Caller] stored in ctx. It returns nil if the call comes from the application that embeds Concord, not from a
+// client. The result must not be modified.
 func CallerOf(ctx context.Context) *Caller {
 	c, _ := ctx.Value(callerKey{}).(*Caller)
 	return c
 }
 
-// WithoutCaller returns a context for calls of the embedding program itself.
+// WithoutCaller returns a copy of ctx without a [Caller]. Calls with this context count as calls by the application that embeds
+// Concord, not by a client.
 func WithoutCaller(ctx context.Context) context.Context {
 	if CallerOf(ctx) == nil {
 		return ctx
@@ -213,9 +214,8 @@ type Authorizer interface {
 	// Only a few checks run at the same time; up to a thousand wait, and further ones
 	// return [ErrOverloaded]. The caller of ctx is ignored.
 	CheckPassword(ctx context.Context, user, password string) (authRevision uint64, err error)
-	// Authorize returns nil if the caller of ctx has the right r. Stores and clusters
-	// authorize their own methods. A server uses Authorize for other functions, such as
-	// sending a snapshot, and to reject requests early.
+	// Authorize returns nil if the caller of ctx has the right r. The methods of [Store] and [Cluster] check permissions themselves. A
+	// server needs Authorize only to reject a request early, or for other actions, such as sending a snapshot.
 	Authorize(ctx context.Context, r Right) error
 }
 

@@ -12,7 +12,8 @@ import (
 type BackupScheduler interface {
 	// BackupSchedule returns the stored schedule. It is a linearizable read.
 	BackupSchedule(ctx context.Context) (StoredBackupSchedule, error)
-	// ChangeBackupSchedule stores a schedule, after one member has tested its destination. It needs [ScheduleBackups].
+	// ChangeBackupSchedule stores a backup schedule. One member first tests the backup destination. The caller needs the right
+	// [ScheduleBackups].
 	ChangeBackupSchedule(ctx context.Context, c BackupScheduleChange) error
 	// RemoveBackupSchedule removes the schedule, but no backups. It needs [ScheduleBackups].
 	RemoveBackupSchedule(ctx context.Context) error
@@ -28,8 +29,8 @@ type BackupSchedule struct {
 	Interval time.Duration
 	// KeepAll is how far into the past the backups allow a restore to any point in time.
 	KeepAll time.Duration
-	// KeepDaily, KeepWeekly and KeepMonthly limit the retention of older backups. The last full backup of each day, week and month is kept
-	// for this number of days, weeks and months.
+	// KeepDaily, KeepWeekly and KeepMonthly say which older backups are kept. For example, KeepDaily = 7 keeps the last full backup of
+	// each day for 7 days. The other two do the same for weeks and months.
 	KeepDaily, KeepWeekly, KeepMonthly int
 	// KeepForever is true if no backup is ever deleted.
 	KeepForever bool
@@ -40,7 +41,7 @@ const (
 	MinBackupInterval   = time.Second
 	MaxBackupInterval   = 366 * 24 * time.Hour
 	MaxBackupRecipients = 16
-	// MaxBackupText is the maximum length in bytes of the destination of a schedule, and of each of its recipients.
+	// MaxBackupText is the maximum length in bytes of [BackupSchedule.Destination], and of each element of [BackupSchedule.Recipients].
 	MaxBackupText = 2048
 	// MaxBackupsKept is the maximum of each of the fields KeepDaily, KeepWeekly and KeepMonthly of a [BackupSchedule].
 	MaxBackupsKept = 100_000
@@ -100,14 +101,15 @@ type StoredBackupSchedule struct {
 	// Paused is true after the cluster was restored from a backup or recovered, until an operator confirms the schedule. Meanwhile, the
 	// members do not use any backup destination.
 	Paused bool
-	// Marker is the name of a file that identifies the directory for the backups. Members do not use a directory that lacks this file. For
-	// an S3 bucket, Marker is empty, except that from feature level 4 on it can record that the S3 server is not AWS. After a restore, a
-	// suffix of Marker can record that the restored backup was encrypted.
+	// Marker is the name of a file that identifies the backup directory. Members do not use a directory without this file.
+	//
+	// For S3, Marker is not a file name. It is empty, or says that the server is not AWS (since feature level 4). After a restore,
+	// Marker can also have a suffix that means "the restored backup was encrypted".
 	Marker string
 }
 
-// BackupScheduleChange is a change of a [BackupSchedule]. A nil field keeps the current value. If no schedule is stored yet,
-// the current value is that of the members' settings, or else the default.
+// BackupScheduleChange is a change of a [BackupSchedule]. A nil field keeps the current value. If no schedule is stored yet, a nil
+// field takes its value from the members' settings, or uses the default.
 type BackupScheduleChange struct {
 	// Destination also has the effect of Confirm.
 	Destination *string
@@ -141,10 +143,9 @@ func copyIfSet[T any](to, from *T) {
 
 // BackupReport describes the configuration of scheduled backups on one member.
 type BackupReport struct {
-	// Stored is the backup schedule in the replicated state, as far as this member has applied the log.
+	// Stored is this member's copy of the replicated backup schedule. It can be outdated if the member lags behind.
 	Stored StoredBackupSchedule
-	// Own is the schedule from the member's own settings, as opposed to the stored schedule. It is nil if the program of the member does
-	// not report these settings.
+	// Own is the backup schedule in the member's local settings. It is nil if the member does not report these settings.
 	Own *BackupSchedule
 	// Test is the result of the last test whether the member can write to the backup destination. It is nil if the member has not tested
 	// the destination of the current schedule.

@@ -79,7 +79,7 @@ type CallerReport struct {
 	Callers []CallerUsage
 	// Truncated is true if there are more than [MaxCallers] callers.
 	Truncated bool
-	// Missing contains the names of the members that have not reported their callers.
+	// Missing names the members that sent no statistics. This report does not include their load.
 	Missing []string
 }
 

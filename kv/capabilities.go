@@ -8,12 +8,11 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Capabilities contains the optional functions of a member, in addition to [Store] and
-// [Cluster]. Nil fields are not supported. A server reads the capabilities once, when
-// it starts; see [CapabilitiesOf].
+// Capabilities contains the optional features of a member, beyond [Store] and [Cluster]. A nil field means that the member lacks that
+// feature. A server reads the capabilities once, when it starts; see [CapabilitiesOf].
 type Capabilities struct {
-	// Owner is the store or cluster that returned these capabilities. [CapabilitiesOf] uses it to
-	// detect a wrapper type that embeds a member and only inherits the method Capabilities.
+	// Owner is the store or cluster that has created this value. A wrapper that embeds a member inherits the member's Capabilities
+	// method, so Owner is then not the wrapper. [CapabilitiesOf] detects such wrappers in this way.
 	Owner any
 
 	// Auth stores users and roles, and checks the permissions of clients. If Auth is nil,
@@ -44,10 +43,10 @@ type Capabilities struct {
 	Health HealthReporter
 	// Stats returns the statistics of the member.
 	Stats StatsReporter
-	// ServerStats receives the statistics of the server that serves this member.
+	// ServerStats lets the API server pass its statistics to the member.
 	ServerStats ServerStatsSink
-	// Observe adds an observer of the member. The member also calls the function count for each finished call of its API. Calling the
-	// returned function removes the observer and stops the calls of count.
+	// Observe registers an observer and a callback with the member. The callback runs after each API call. The returned function
+	// unregisters both.
 	Observe func(o observe.Observer, count func(observe.API)) (stop func())
 	// ReportLimit passes an event about one of the server's limits to all observers of the member.
 	ReportLimit func(observe.Limit)
@@ -59,9 +58,10 @@ type Capabilities struct {
 	PeerScheme func() string
 	// Backup writes a backup in Concord's format. If it returns an error, the backup is incomplete.
 	Backup func(ctx context.Context, w io.Writer) error
-	// RevisionAt converts a past cluster time to a revision. It returns the latest revision that is known to have existed at that time, or
-	// 0 if that revision is unknown or compacted. To compute the argument for a past moment, subtract the time since that moment from the
-	// current cluster time. The result can be the revision of a few seconds earlier.
+	// RevisionAt returns the latest revision that is known to have existed at a past cluster time. The result can be a few seconds too
+	// old. It is 0 if the revision is unknown or compacted.
+	//
+	// For example, to get the revision of one hour ago, pass the current cluster time minus one hour.
 	RevisionAt func(Time) Revision
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.
@@ -89,8 +89,9 @@ type Capabilities struct {
 
 	// History reads the recorded history of changes, and changes the settings for recording it.
 	History History
-	// MemberLevel returns the lowest feature level ([Member.Level]) of all members that have started, according to the local state. Unlike
-	// [Status.ClusterLevel], it rises as soon as the last member is upgraded, and falls when a member is downgraded.
+	// MemberLevel returns the highest feature level that all members support, according to the local member list; see [Member.Level].
+	// Members that have never started are ignored. Unlike [Status.ClusterLevel], the result changes as soon as members are upgraded or
+	// downgraded.
 	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
 	Level LevelAdmin
@@ -144,8 +145,8 @@ func capabilitiesOf(v any) Capabilities {
 	return c
 }
 
-// implementedBy returns the capabilities that it finds by testing which optional interfaces v implements. Do not add further capabilities
-// to this function.
+// implementedBy finds the capabilities of v with type assertions for the optional interfaces. Do not add new capabilities to this
+// function.
 func implementedBy(v any) (c Capabilities) {
 	c.Auth, _ = v.(AuthStore)
 	c.AccessTokens, _ = v.(AccessTokenStore)

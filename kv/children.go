@@ -19,21 +19,21 @@ type ChildrenRequest struct {
 	// Limit is the maximum number of children; 0 means no limit.
 	Limit int
 	Level ReadLevel
-	// NoCount means that the caller does not need the number of keys in each group. [Child.Count]
-	// of a group may then be 0.
+	// NoCount allows the store to skip counting the keys below each child prefix, such as "a/". [Child.Count] may then be 0 for these
+	// children.
 	NoCount bool
 }
 
 // Child is a key, or a group of keys with a common prefix.
 type Child struct {
-	// Key is the complete key. For a group it is the common prefix, which ends with the delimiter.
+	// Key is the complete key, such as "a/b". If [Child.Group] is true, Key is a prefix that ends with the delimiter, such as "a/".
 	Key []byte
-	// Group is true if the child is a group. A key and a group are separate children: the keys
-	// "a" and "a/b" are the key "a" and the group "a/".
+	// Group is true if the child stands for all keys with a common prefix, like a subdirectory. For example, listing the keys "a" and
+	// "a/b" gives two children: the key "a" and the group "a/".
 	Group bool
-	// Count is the number of keys in a group. It is 1 for a key.
+	// Count is 1 if this child is a single key. If the child is a common prefix, such as "a/", Count is the number of keys under it.
 	Count int64
-	// KV describes a key, without its value. It is the zero value for a group.
+	// KV contains the key and its metadata, but not its value. It is the zero value if [Child.Group] is true.
 	KV KeyValue
 }
 
@@ -84,11 +84,12 @@ type childrenLister struct {
 	request ChildrenRequest
 	store   KV
 	result  ChildrenResult
-	// partial contains the indexes in result.Children of the groups with an incomplete Count.
+	// partial lists the prefixes, such as "a/", whose keys are not all counted yet. Each element is an index into result.Children.
 	partial []int
 }
 
-// list reads pages of keys until it has all children, or one more than the limit.
+// list collects the direct children of the requested key prefix, with repeated range reads. It stops early when it has found more
+// children than requested.
 func (l *childrenLister) list(ctx context.Context) error {
 	r := &l.request
 	end := Prefix(r.Prefix)
@@ -140,8 +141,8 @@ func (l *childrenLister) start() []byte {
 	return l.after(l.request.After)
 }
 
-// after finds the child that contains the given key, and returns the smallest possible key that
-// sorts after this child. It returns nil if there is no such key.
+// after returns the key at which the listing continues after the given key, or nil if no key can follow. If the given key is in a group
+// such as "a/", the whole group is skipped.
 func (l *childrenLister) after(key []byte) []byte {
 	group := l.group(key)
 	if group == nil {
@@ -176,7 +177,7 @@ func (l *childrenLister) add(k *KeyValue) {
 	}
 }
 
-// count requests the number of keys for each group in l.partial.
+// count asks the store for the exact number of keys under each listed prefix whose [Child.Count] is still incomplete.
 func (l *childrenLister) count(ctx context.Context) error {
 	for len(l.partial) > 0 {
 		batch := l.partial[:min(readBatch, len(l.partial))]

@@ -19,8 +19,8 @@ type Finding struct {
 	Count    int    `json:"count,omitempty" doc:"How often the problem has begun."`
 	Millis   int64  `json:"duration_ms,omitempty" doc:"How long it has lasted in total; missing for events such as crashes."`
 	Symptom  bool   `json:"symptom,omitempty" doc:"Its probable cause is the last finding before it that is no symptom."`
-	// Key is the prefix of the keys that the problem concerns, or empty. A caller that may not read these keys receives the [Finding]
-	// without its subject and details.
+	// Key is the key prefix that the problem concerns, or empty. The subject and the details of the [Finding] are hidden from callers
+	// that may not read this prefix.
 	Key string `json:"key,omitempty" doc:"The prefix of a service, queue or quota."`
 }
 
@@ -31,8 +31,8 @@ const (
 	SeverityInfo     = "info"
 )
 
-// findingKinds lists the kinds of findings, the most severe first. Within one severity, causes come before their effects. The
-// words critical, warning and info are not kinds: each gives the severity of the kinds before it.
+// findingKinds lists the kinds of problems that a diagnosis can report, the most severe first. The list has three sections, each ending
+// with the name of its severity: "critical", "warning" or "info". Within a section, causes come before their effects.
 var findingKinds = strings.Fields(`
 	lost_writes data_mismatch cluster_conflict other_secret certificate_expired no_majority member_failed damaged disk_space disk_writes
 	memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
@@ -40,8 +40,8 @@ var findingKinds = strings.Fields(`
 	issuer quota disk_low gossip_port healed keys duplicate_name learner behind no_report task elections slow_requests settings warning
 	empty_start copy versions token_expiring service_gone info`)
 
-// rankOf returns the position of a [Finding.Kind] in findingKinds, which lists the most severe kinds first. An unknown kind, which a member
-// with a newer version can report, ranks as a warning.
+// rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer member can report unknown kinds,
+// which rank as warnings.
 func rankOf(kind string) int {
 	if i := slices.Index(findingKinds, kind); i >= 0 {
 		return i
@@ -77,8 +77,8 @@ func MergeFindings(all []Finding) (merged []Finding) {
 		}
 		m.Began = began
 	}
-	// A crash, a pause of the process or a slow network link can explain why a member does not respond. If another finding reports that the
-	// same member is unresponsive, faulty or down, sort the cause directly before that finding.
+	// If a member is unresponsive, faulty or down, list the likely cause directly before that finding. Likely causes are a crash, a
+	// process pause or a slow link of the same member.
 	rank := func(f Finding) int {
 		for _, effect := range []string{"unresponsive", "member_fault", "member_down"} {
 			if (f.Kind == "crash" || f.Kind == "pause" || f.Kind == "slow_link") && reports[[2]string{effect, f.Subject}] > 0 {
@@ -99,8 +99,8 @@ type DiagnosisRequest struct {
 	// Since says how far the diagnosis looks into the past. The diagnosis includes the events and the slow requests of this period, and the
 	// problems that have ended during it.
 	Since time.Duration
-	// Keys adds the most used keys to the diagnosis; to find them, the members sample their requests for three seconds. Files adds the
-	// files for a bug report, which also takes three seconds.
+	// If Keys is true, the diagnosis lists the most used keys. The members sample their requests for three seconds to find them. If
+	// Files is true, the diagnosis includes the files for a bug report. Collecting them also takes three seconds.
 	Keys, Files bool
 }
 

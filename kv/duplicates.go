@@ -103,9 +103,10 @@ func conflict(changes []change) bool {
 	return false
 }
 
-// order returns the sort key of a delete in a deleteHeap. It is c.op for a delete in a nested
-// transaction, and -1 for any other delete. A put in a nested transaction conflicts with a delete
-// only if this sort key is less than the field op of the put.
+// order returns the sort key of the delete operation c in a deleteHeap.
+//
+// A delete in the nested transaction at position i gets i: it may overlap the puts of nested transactions before i. A top-level delete
+// gets -1: it must not overlap any put.
 func (c *change) order() int {
 	if c.nested {
 		return c.op
@@ -113,8 +114,8 @@ func (c *change) order() int {
 	return -1
 }
 
-// deleteHeap is a min-heap of the deletes whose range may contain the key of the next put. The
-// method change.order returns the sort key.
+// deleteHeap is a min-heap of delete operations, ordered by [change.order]. While [conflict] scans the puts in key order, the heap
+// holds the deletes that may still overlap a put.
 type deleteHeap []*change
 
 func (h deleteHeap) Len() int           { return len(h) }

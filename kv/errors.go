@@ -93,8 +93,8 @@ func CodeOf(err error) Code {
 	return Internal
 }
 
-// Errors about the outcome of a request and the availability of the store. If an error
-// does not match [ErrUnavailable], the change was not made.
+// Errors that say that the store could not complete a request. After an error that matches [ErrUnavailable], a write may still have
+// been applied. After any other error, it was not applied.
 var (
 	// ErrUnavailable means that the outcome of a write is unknown: the change may or
 	// may not have been made. All errors with this meaning match ErrUnavailable.

@@ -90,7 +90,7 @@ func (o *Overview) details() []Finding {
 	if len(versions) > 1 {
 		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
 	}
-	// Drop a finding about the ports of a member if this member has connected again since the last test of its ports.
+	// Drop outdated findings: a member whose port did not respond in the last test may have reconnected since.
 	return MergeFindings(slices.DeleteFunc(all, func(f Finding) bool {
 		hasReturned := func(m MemberOverview) bool { return m.Name == f.Subject && m.Connected }
 		return (f.Kind == "peer_port" || f.Kind == "unresponsive") && slices.ContainsFunc(o.Members, hasReturned)
@@ -153,8 +153,8 @@ func (m *MemberOverview) Findings() []Finding {
 
 func (o *Overview) dataFindings() (all findings) {
 	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
-	// If acknowledged writes were lost, the member whose data differs is the one that still has these writes. Its condition
-	// lost_writes already reports this.
+	// If the cluster has lost acknowledged writes, a member that still has them differs from the others. That difference needs no
+	// second report, because the member's health condition lost_writes covers it.
 	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
 	for _, a := range o.Alarms {
 		subject := "the cluster"

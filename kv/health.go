@@ -21,7 +21,7 @@ type Health struct {
 	// Survives is the number of voters that can still fail without an interruption of the
 	// service. It is -1 if there is no leader or no majority.
 	Survives int
-	// Unknown is true if no working leader has reported the state of the voters. Survives is then at most 0.
+	// Unknown is true if no working leader has reported the state of the voters. In that case, [Health.Survives] is 0 or -1.
 	Unknown bool
 }
 
@@ -62,8 +62,8 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = majorityAdvice(silent, h.Voters)
-		// A member rejects writes because of a conflict with a second cluster. Do not advise to start more voters, because voters from
-		// before a recovery of the cluster would stop the writes of the recovered cluster.
+		// Do not advise starting more voters if a second copy of the cluster exists. After a disaster recovery, starting the old voters
+		// would make the recovered cluster reject writes.
 		if slices.ContainsFunc(o.Members, stoppedByConflict) {
 			h.Next = "select the data to keep before you start further members"
 		}

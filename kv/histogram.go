@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// A [DurationHistogram] has nine bucket bounds per power of two. Eight of them are the bounds of
-// Prometheus's native histograms with schema 3 (source: Prometheus, "Native Histograms", schemas).
-// The ninth is added so that the common values 1 ms, 2 ms, 4 ms and so on are bounds too.
+// A [DurationHistogram] has nine buckets for each doubling of the duration. Eight of their bounds match Prometheus's native histograms
+// with schema 3 (source: Prometheus, "Native Histograms", schemas). The ninth bound is at a round value: 1 ms, 2 ms, 4 ms and so on.
 const (
 	boundsPerOctave = 9
 	// The bucket bounds are between 2^firstOctave seconds, about 1 µs, and 2^lastOctave seconds, 64 s.
@@ -59,8 +58,8 @@ func DurationBucket(d time.Duration) int {
 	if fraction == 1 {
 		return bucket - 1
 	}
-	// The four highest bits of the mantissa select the bound at which the search starts. The loop
-	// then needs at most two comparisons.
+	// Look up where to start the search for the bucket, using the four highest bits of the float's mantissa. The loop then needs at
+	// most two comparisons.
 	at := firstBounds[bits>>48&15]
 	for fraction > octaveBounds[at] {
 		at++
@@ -93,7 +92,7 @@ func (d *DurationHistogram) Count() (n uint64) {
 	return n
 }
 
-// Since returns the durations that are in d, but not in before, which is an earlier copy of d.
+// Since subtracts an earlier copy of d from d. The result contains only the durations that were recorded after that copy was made.
 func (d *DurationHistogram) Since(before *DurationHistogram) DurationHistogram {
 	out := DurationHistogram{Sum: d.Sum - before.Sum}
 	for i := range d.Counts {

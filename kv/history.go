@@ -65,8 +65,8 @@ type HistorySettings struct {
 	Enabled bool
 	// MaxAge is how long records are retained, in cluster time.
 	MaxAge time.Duration
-	// MaxBytes limits the size of the journal on each member. A member also uses at most a tenth of its file system. Each [Series] has a
-	// fixed share of this size.
+	// MaxBytes limits the disk space of the history on each member. If a tenth of the member's file system is smaller, that is the
+	// limit. Each class of records ([Series]) gets a fixed share of the space.
 	MaxBytes int64
 	// Exclude contains the prefixes of the keys whose values are never recorded, sorted. The changes of these
 	// keys are recorded without values. A new prefix does not affect existing records; see [History.Purge].
@@ -91,7 +91,8 @@ type HistoryStatus struct {
 	// The first record has the revision Start+1. Started is zero while history is disabled.
 	Start   Revision
 	Started time.Time
-	// Oldest is the time of the oldest record of [SeriesMain] on this member, or zero if there is none.
+	// Oldest is the time of the oldest key change in this member's history, or zero if there is none. Only ordinary changes
+	// ([SeriesMain]) count, not frequent automatic writes.
 	Oldest time.Time
 	// Gaps contains all ranges of revisions for which the journal of this member lacks records, newest first.
 	Gaps    []HistoryGap
@@ -115,10 +116,10 @@ type JournalStats struct {
 // Copies remain in backups, in the snapshots and the Raft log until these are replaced, and in memory until
 // the next compaction.
 type PurgeResult struct {
-	// Header.Revision is the newest revision from whose history records the values were removed.
+	// Header.Revision is the last revision that the purge covers.
 	Header
-	// Compacted is the oldest revision that the store still has in memory. Ordinary reads at this or a later revision still return the
-	// purged values, until [KV.Compact] is called with Header.Revision.
+	// Compacted is the oldest revision that the store still has in memory. A purge does not affect the memory, so reads from this
+	// revision on can still return purged values. To remove these too, call [KV.Compact] with Header.Revision.
 	Compacted Revision
 	// Pending contains the members that have not yet confirmed that they have removed the values from their journal files. These members
 	// rewrite the files as soon as they can.

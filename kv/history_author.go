@@ -15,15 +15,15 @@ type Author struct {
 	User string
 	// Interface names the API through which the request arrived, for example [InterfaceHTTP]. It is empty if unknown.
 	Interface string
-	// Address is the IP address of the client, without an IPv6 zone. It is the zero value if there is none, and in results for callers
-	// without the right [ManageAuth].
+	// Address is the IP address of the client, without an IPv6 zone. It is zero if the client has none. Query results include it only
+	// if the caller has the right [ManageAuth].
 	Address netip.Addr
 	// Name is a name that the client states, such as "alice@laptop". It is not verified.
 	Name string
 	// Message is the reason for the change, as the client states it.
 	Message string
-	// Reverts is the revision that this change undoes, or 0. If this change resets a range of keys to their state at an earlier revision,
-	// Restores is that revision; otherwise it is 0. The client supplies both values.
+	// Reverts and Restores describe an undo. Reverts is the revision that was undone. Restores is the earlier revision to which a range
+	// of keys was reset. Each is 0 if it does not apply. The client supplies both values.
 	Reverts, Restores Revision
 	// Continues links the transactions of one undo or import. In each transaction after the first, it is the revision of the first
 	// transaction; otherwise it is 0. The client supplies the value.
@@ -91,9 +91,11 @@ func (c *authorContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// WithAuthor returns a context that attributes changes of keys, users, members and settings to the author a. This replaces an earlier
-// author. A server sets Interface and Address itself and ignores those of its clients. Without an author and a [Caller], a member records
-// the interface [InterfaceEmbedded].
+// WithAuthor returns a context whose changes are recorded with the author a, instead of any author in ctx. This covers changes of keys,
+// users, members and settings.
+//
+// A server ignores a.Interface and a.Address from its clients, and sets them itself. If a context has neither an author nor a [Caller],
+// the member records [InterfaceEmbedded].
 func WithAuthor(ctx context.Context, a Author) context.Context {
 	a.User = ""
 	return &authorContext{ctx, a}

@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// Series is a class of records. Each series has its own share of the journal, so that the records of one series cannot displace
-// those of another. A query can combine several with |.
+// Series is a class of history records. Each class has its own share of the history's disk space, so it cannot displace the others. A
+// query can combine classes with |.
 //
-// The revisions that change only prefixes with a [Quota] have separate shares: 3/16 of the journal for SeriesMain, and 1/16 for
-// SeriesBusy. When the first quota is set, the ordinary share of SeriesBusy shrinks by these 4/16.
+// If any [Quota] exists, [SeriesBusy] shrinks from 7/16 to 3/16 of the space. The freed space is for revisions that change only keys
+// with a quota: 3/16 for those of [SeriesMain], and 1/16 for those of SeriesBusy.
 type Series uint8
 
 // The series.
 const (
-	// SeriesMain contains the history records of all key changes that are not in [SeriesBusy], the series for frequent, automatic writes.
-	// It may use half of the disk space for the history.
+	// SeriesMain is the part of the history that records ordinary key changes. Frequent, automatic writes go to [SeriesBusy] instead.
+	// SeriesMain may use half of the history's disk space.
 	SeriesMain Series = 1 << iota
 	// SeriesBusy contains the revisions that are typical for frequent, automatic writes. Each change of such a revision is one
 	// of these:
@@ -27,8 +27,8 @@ const (
 	// The series has 7/16 of the journal. It can also contain changes by people, so use [HistoryQuery.HideRoutine] instead of a
 	// series to omit lock traffic.
 	SeriesBusy
-	// SeriesAdmin contains the history records of the changes of users, roles, tokens, members and settings. It may use 1/16 of the disk
-	// space for the history.
+	// SeriesAdmin is the part of the history that records changes of users, roles, tokens, members and settings. It may use 1/16 of the
+	// history's disk space.
 	SeriesAdmin
 )
 
@@ -45,7 +45,7 @@ func (s Series) String() string {
 	return fmt.Sprintf("Series(%d)", uint8(s))
 }
 
-// Limits of a page of [History.Records] and [History.RangeAt].
+// Pagination limits for the results of [History.Records] and [History.RangeAt].
 const (
 	// DefaultHistoryLimit applies to a request whose Limit is 0. A Limit above MaxHistoryLimit is reduced to MaxHistoryLimit.
 	DefaultHistoryLimit = 100
@@ -58,13 +58,16 @@ const (
 // HistoryQuery selects records of the history. A record must satisfy all conditions. The zero value selects all changes of the keys that
 // the caller may read.
 type HistoryQuery struct {
-	// Key and End select the keys, see [Range]. The caller needs the read permission for the whole range.
-	// An empty Key selects all keys that the caller may read. A record contains only the changes of the
-	// selected keys, and is omitted if there are none. A query for one key uses an index; others read the journal.
+	// Key and End select a key range, as in [Range]. The caller needs read permission for all of it. An empty Key selects all keys that
+	// the caller may read.
+	//
+	// Changes of other keys are removed from the returned records, and records that become empty are omitted. A query for a single key
+	// uses an index; other queries scan the history.
 	Key, End []byte
-	// Audit makes the query independent of the permissions for keys, and needs the right [ManageAuth] instead. It implies
-	// NoValues. A query returns records of [SeriesAdmin] only if Key is empty and one of these is true: Audit is set, or Own is
-	// set and Series includes SeriesAdmin.
+	// Audit includes the changes of keys that the caller may not read. It requires the right [ManageAuth], and implies NoValues.
+	//
+	// Administrative changes ([SeriesAdmin]) are returned only if Key is empty. They normally also require Audit. Callers can get their
+	// own without Audit: set [HistoryQuery.Own], and include SeriesAdmin in the Series field.
 	Audit bool
 	// Series selects the series; 0 means all.
 	Series Series
@@ -81,13 +84,14 @@ type HistoryQuery struct {
 	// part of that name before an "@". The values "cluster" and "embedded" also select the records with that [Author.Interface]. Callers
 	// with the right [ManageAuth] can also pass an IP address.
 	Author string
-	// Own selects the caller's own records: those with the same user and the same [Author.Name] as the context of the query (see
-	// [WithCaller] and [WithAuthor]). If the user and the name are empty, the IP address must be the same. With NoChanges, Own also selects
-	// records of keys that the caller may not read, without their messages. Own omits the records of an earlier user or token with the same
-	// name.
+	// Own selects the caller's own records: those with the user and [Author.Name] that [WithCaller] and [WithAuthor] have set. If
+	// neither is set, the IP address is compared. An earlier user or token with the same name does not match.
+	//
+	// With NoChanges, Own also selects records of keys that the caller may not read. Their [Author.Message] is omitted.
 	Own bool
-	// HideRoutine omits the changes that programs make to keys with a [KeyClass], and puts that only renew a TTL or lease with
-	// the same value. It retains changes with a message, and those that people make, such as deleted jobs. See [HistoryPage.Hidden].
+	// HideRoutine omits automatic changes, such as those of locks and queues (see [KeyClass]). It also omits puts that only renew a TTL
+	// or lease. Manual changes, such as deleting a job, stay visible. So do changes whose author has added a message.
+	// [HistoryPage.Hidden] counts the omitted changes.
 	HideRoutine bool
 	// OnlyDeletions selects the changes that have deleted a key.
 	OnlyDeletions bool
@@ -100,7 +104,8 @@ type HistoryQuery struct {
 	Continue string
 
 	Level ReadLevel
-	// Reserve limits the memory for results, like [Range.Reserve]. It is called with the total size so far.
+	// Reserve lets the caller limit the memory of the result, like [Range.Reserve]. While the result grows, the store calls Reserve
+	// with its total size in bytes.
 	Reserve func(bytes int64) error
 }
 
@@ -127,8 +132,8 @@ type HistoryRecord struct {
 	// Revision is the revision of the changes. For [SeriesAdmin], it is the revision that the store had when the administrative change was
 	// made.
 	Revision Revision
-	// Time is the wall-clock time of the leader, in milliseconds and UTC. Revisions define the order: the time
-	// decreases if the leader's clock was set back by more than a minute.
+	// Time is the leader's wall-clock time in UTC, with millisecond precision. Sort records by Revision, not by Time. Time goes
+	// backwards if the leader's clock was set back by more than a minute.
 	Time   time.Time
 	Author Author
 
@@ -137,8 +142,8 @@ type HistoryRecord struct {
 	// Total is the number of keys that the revision has changed, including those that were not selected or that
 	// the caller may not read.
 	Total int
-	// Partial is true if the page ended within this record: after [MaxHistoryLimit] changes or [HistoryPageBytes].
-	// The next page then starts with a record of the same revision, which contains further changes.
+	// Partial is true if this record continues on the next page of results. This happens when a page reaches [MaxHistoryLimit] changes
+	// or the size [HistoryPageBytes]. The next page starts with a record that has the same revision and further changes.
 	Partial bool
 
 	// Admin describes the administrative change if the record belongs to [SeriesAdmin]. Otherwise it is nil.
@@ -151,7 +156,8 @@ type KeyChange struct {
 	// Prev is the key before the revision, or nil if it did not exist. New is the key after the revision, or nil
 	// if it was deleted. Their values are nil if Omitted is not 0, or if the query has excluded values.
 	Prev, New *KeyValue
-	// PrevSize and NewSize are the lengths of the values in bytes, also with NoValues. They are 0 if Omitted is not 0.
+	// PrevSize and NewSize are the sizes of the old and the new value, in bytes. They are set even if the query excludes values. They
+	// are 0 if the history lacks the values; see Omitted.
 	PrevSize, NewSize int
 	// Omitted is the reason why the history does not contain the values of this change. It is 0 if the history contains them.
 	Omitted Omission
@@ -183,7 +189,8 @@ const (
 	ValuePurged
 	// ValueInGap: the key was changed, or may have been changed, in a [HistoryGap].
 	ValueInGap
-	// ValueTooLarge: the values of the revision did not fit into the disk space that the history reserves for records of their [Series].
+	// ValueTooLarge: the values of this revision were too large for the history. Each class of history records ([Series]) may use only
+	// a part of the disk space.
 	ValueTooLarge
 )
 
@@ -200,7 +207,8 @@ type AdminChange struct {
 	// Action is an object and a verb, such as "user add", "role grant", "token revoke", "member remove",
 	// "settings change", "history purge" or "keys compact". Later versions can add actions.
 	Action string
-	// Target is the name of the user, role, token or member, or the purged keys. It can be empty.
+	// Target names the user, role, token or member that the action has affected. For a purge, it describes the purged keys. It can be
+	// empty.
 	Target string
 	// Details describes the change for people. It can be empty.
 	Details string
@@ -211,9 +219,10 @@ type HistoryGap struct {
 	// Series is the class of history records that is missing; the other classes are not affected. It is 0 for [GapDisabled] and [GapLost],
 	// which affect all records.
 	Series Series
-	// From and To are inclusive bounds for the revisions of the missing records. If a recovery of the cluster has lost changes
-	// without skipping any revisions, From is To+1. The lost changes then came after the revision To, and have no revisions in
-	// this cluster.
+	// From and To are the first and last revision of the gap.
+	//
+	// From = To+1 is a special case, in which no revision number is missing. A disaster recovery has lost changes after revision To,
+	// and the cluster has reused their revision numbers.
 	From, To Revision
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
@@ -272,9 +281,8 @@ const (
 	// GapMissing: the member lacks the history records because it was absent, its disk was full or too slow, or a file was damaged. The
 	// member copies these records if another member has them.
 	GapMissing
-	// GapLost: the cluster was recovered from the data of a single member, and has skipped the revisions of the gap. The keys at the
-	// revision [HistoryGap.To] are those of the revision before [HistoryGap.From]. The lost members may have made other changes at the
-	// skipped revisions.
+	// GapLost: the cluster skipped these revisions when it was recovered from a single member. In the recovered cluster, no key changes
+	// from [HistoryGap.From] to [HistoryGap.To]. The lost members may have used these revisions for changes that are now gone.
 	GapLost
 )
 
@@ -289,27 +297,30 @@ type PastRange struct {
 	Key, End []byte
 	// Revision is the revision to read; 0 means the latest.
 	Revision Revision
-	// Limit is the maximum number of keys in the page, including those in [PastRangeResult.Unknown]; see [DefaultHistoryLimit]. Each page
-	// of a compacted revision reads the journal again, so large pages are faster.
+	// Limit is the maximum number of keys per page, including those in [PastRangeResult.Unknown]; see [DefaultHistoryLimit]. Prefer
+	// large pages for a compacted revision, because the member reads the history from disk again for each page.
 	Limit int
-	// KeysOnly omits the values from the result. A key is then returned normally even if the history lacks its value because of
-	// [HistorySettings.Exclude] or [History.Purge]. Without KeysOnly, such a key is listed in [PastRangeResult.Unknown].
+	// KeysOnly omits the values from the result. The history can lack a value because of [HistorySettings.Exclude] or [History.Purge].
+	// Such a key is normally listed in [PastRangeResult.Unknown]. With KeysOnly, it is returned like any other key.
 	KeysOnly bool
 	Level    ReadLevel
-	// Reserve limits the memory for results, like [Range.Reserve]. It is called with the total size so far.
+	// Reserve lets the caller limit the memory of the result, like [Range.Reserve]. While the result grows, the store calls Reserve
+	// with its total size in bytes.
 	Reserve func(bytes int64) error
 }
 
 // PastRangeResult is one page of the result of a [PastRange].
 type PastRangeResult struct {
 	Header
-	// KVs contains the keys that existed at the revision, in key order. Each is exact, even if there are gaps.
+	// KVs contains the keys that existed at the requested revision, in key order. Each listed value is correct, even if the history has
+	// gaps.
 	KVs []KeyValue
 	// Unknown contains the keys whose state at the revision cannot be determined, in key order.
 	Unknown []UnknownKey
-	// Gaps contains the ranges of missing history records that follow the requested revision and can affect the result, newest first. A key
-	// that was deleted in such a gap can be absent from both KVs and Unknown. In a gap of [SeriesBusy], this can only be a key with a lease
-	// or TTL, or one below [ReservedPrefix].
+	// Gaps lists the missing parts of the history that can affect the result, newest first. All are after the requested revision.
+	//
+	// If a key was deleted during a gap, it can be missing from both fields KVs and Unknown. For a gap of the class [SeriesBusy], this
+	// affects only keys with a lease or TTL, and keys below [ReservedPrefix].
 	Gaps []HistoryGap
 	// Next is the [PastRange.Key] for the next page, or nil on the last page. A page can be empty although more follow.
 	Next []byte

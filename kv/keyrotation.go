@@ -5,13 +5,15 @@ import (
 	"strings"
 )
 
-// KeyRotation requests the next step of the replacement of the cluster secret, the certificate authority and the
-// root tokens of the machines.
+// KeyRotation requests the next step of a key rotation. A rotation replaces the cluster secret, the certificate authority, and the root
+// token of each machine.
 type KeyRotation struct {
 	// Start begins a new key rotation, unless one is already in progress.
 	Start bool
-	// Now skips the transition period of the key rotation. If Start is also set, and a rotation without Now is in progress, the new
-	// rotation replaces that one, and the keys that it has generated are discarded.
+	// Now, if true, skips the transition period, which gives clients time to trust the new certificate authority.
+	//
+	// If both Start and Now are true, a normal rotation in progress is abandoned, and a new one begins. The secrets that the abandoned
+	// rotation has created are discarded.
 	Now bool
 	// Finish ends the transition period.
 	Finish bool

@@ -38,8 +38,8 @@ type MemberOverview struct {
 	Err    string
 	// Connected is true if the member is the leader or connected to the leader.
 	Connected bool
-	// Unacknowledged is true if the member does not work properly: it does not receive, store and apply the leader's log in time, or it has
-	// lost its data directory. Such a voter cannot be relied on for a majority, even if it sends its [MemberReport].
+	// Unacknowledged is true if the member does not work properly. Either it fails to receive, store or apply log entries in time, or
+	// it has lost its data directory. Do not count on such a voter for a majority, even if it still sends a [MemberReport].
 	Unacknowledged bool
 	// Fault says why the member does not work properly if Unacknowledged is true, as in "has a full disk". It is empty if the leader runs
 	// an older version that does not report the reason.
@@ -64,7 +64,8 @@ type MemberOverview struct {
 	Behind time.Duration
 	// OtherSecret is true if the process at the address of the member has another cluster secret.
 	OtherSecret bool
-	// Clock is how far the clock of the member is ahead of that of [Overview.Asked], or nil if this is unknown.
+	// Clock is the clock offset of the member, or nil if unknown. It is positive if the member is ahead of the member that collected
+	// the reports ([Overview.Asked]).
 	Clock *time.Duration
 }
 
@@ -103,9 +104,10 @@ type MemberReport struct {
 	// DiskFull is true if the disk is full; the member then rejects puts. DiskStalled
 	// is true if a log write takes longer than the election timeout.
 	DiskFull, DiskStalled bool
-	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is the memory that counts towards the limit. MemoryFull
-	// is true if the limit is reached. If [Status.Blocked] is also true, the member receives no further changes. If a voter has reached its
-	// limit and Blocked is false, all members reject writes that add data.
+	// MemoryLimit is the memory limit in bytes; 0 means none. MemoryUsed is the memory that counts towards it.
+	//
+	// MemoryFull is true if the limit is reached. If [Status.Blocked] is also true, this member receives no more changes. Otherwise, if
+	// this member is a voter, the whole cluster rejects writes that add data.
 	MemoryLimit, MemoryUsed int64
 	MemoryFull              bool
 	// Copy is the progress of the snapshot that the member is receiving from the leader, or nil if it is receiving none.

@@ -18,7 +18,7 @@ var (
 	ErrQuotaNotFound = &Error{Code: NotFound, Message: "this prefix has no quota"}
 )
 
-// Quota limits the current keys with a prefix. Old revisions do not count.
+// Quota limits the number and the total size of the keys under a prefix. Old revisions do not count.
 type Quota struct {
 	Prefix string
 	// MaxBytes limits the total length of the keys and values, and MaxKeys their number. 0 means no limit.

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// ConfigReader is the report of a program about the configuration that it uses. It contains no values.
+// ConfigReader is a report in which an application states which configuration keys it reads, and which revision it uses. It does not
+// contain the values of these keys.
 type ConfigReader struct {
 	// ID distinguishes several [ConfigReader] reports of the same user or token. It consists of 1 to 64 letters and digits.
 	ID string `json:"id,omitempty"`
@@ -21,10 +22,11 @@ type ConfigReader struct {
 	Keys     []string `json:"keys,omitempty"`
 	// Revision is the revision of the values that the program uses, or 0 if it has not accepted any values from the cluster.
 	Revision int64 `json:"revision"`
-	// Rejected is the revision of the newest values if the program refuses them, and otherwise 0.
+	// Rejected is the revision of the newest configuration if the application has rejected it. Otherwise it is 0.
 	Rejected int64  `json:"rejected"`
 	Reason   string `json:"reason"`
-	// Ended is true if the program has exited because it refused the values of the revision Rejected.
+	// Ended is true if the application has rejected a configuration and exited as a result. The field Rejected has the revision of that
+	// configuration.
 	Ended bool `json:"ended,omitempty"`
 }
 
@@ -40,7 +42,7 @@ type ReaderRegistry interface {
 	ReportReader(ctx context.Context, r ConfigReader) error
 	// RemoveReader removes the caller's [ConfigReader] report with the given ID, if that report exists.
 	RemoveReader(ctx context.Context, id string) error
-	// Readers returns the reports of the programs that read keys with a prefix. The reports omit the keys that these programs read outside
-	// of the prefix.
+	// Readers returns one report for each application that reads its configuration from keys under the given prefix. Keys outside the
+	// prefix are omitted from the reports.
 	Readers(ctx context.Context, prefix string) ([]ConfigReader, error)
 }

@@ -26,8 +26,9 @@ var (
 	ErrSchemaNotFound  = &Error{Code: NotFound, Message: "this prefix has no schema"}
 )
 
-// Schema is a JSON Schema for the keys with a prefix. With the prefix app/, its property db.port describes the key
-// app/db/port. Expiry, deletions of ranges and keys below [ReservedPrefix] are exempt.
+// Schema is a JSON Schema that validates writes under a key prefix. For example, with the prefix app/, the property db.port describes
+// the key app/db/port. A schema does not prevent range deletions or the expiry of keys. It does not apply to keys under
+// [ReservedPrefix].
 type Schema struct {
 	// Prefix ends with a slash.
 	Prefix string
@@ -35,8 +36,8 @@ type Schema struct {
 	Document string
 	// Warn makes the member accept writes that violate the schema. The member only counts and logs the violations.
 	Warn bool
-	// Strict makes the store accept a write only if, after the write, the keys of the prefix together match the schema or the prefix is
-	// empty. The exemptions that [Schema] lists, such as deletions of ranges, then do not apply. Strict needs feature level 4.
+	// Strict validates all keys under the prefix together. A write is accepted only if the resulting keys match the schema, or if no
+	// keys remain. The exemptions listed at [Schema], such as range deletions, do not apply. Strict needs feature level 4.
 	Strict bool
 }
 
@@ -47,8 +48,8 @@ type Violation struct {
 	Rule, Expected string
 	// Warn is true if the violation does not prevent the write.
 	Warn bool
-	// OptionalMap is set if the write deletes a required key that lies inside an optional map, which the schema allows to be absent as a
-	// whole. OptionalMap is then the key prefix of the innermost such map.
+	// OptionalMap is set if the write deletes a required key inside an optional map. For example, a schema can make the map tls
+	// optional, but require tls/cert if the map exists. OptionalMap is the key prefix of the innermost such map.
 	OptionalMap string
 }
 
@@ -61,9 +62,10 @@ func (v Violation) String() string {
 	return text
 }
 
-// SchemaCompiler returns the function that checks a put, or the deletion of one key, against a schema. That function
-// returns nil for a valid write, and is safe for concurrent use. Package schema has the implementation.
-// For a strict schema, the function instead receives a transaction that puts all keys of the prefix.
+// SchemaCompiler compiles a schema into a validation function. Package schema has the implementation.
+//
+// The function normally receives a put or a deletion of one key. With [Schema.Strict], it receives all keys under the schema's prefix
+// at once, as a transaction of puts. It returns nil for valid input, and is safe for concurrent use.
 type SchemaCompiler func(Schema) (check func(*Op) *Violation, err error)
 
 // SchemaAdmin manages schemas. Changes need feature level 3 and the right [ManageCluster]. Without this right, a caller

@@ -99,7 +99,7 @@ type SnapshotStats struct {
 	Bytes  int64
 }
 
-// StateStats describes the keys and their memory usage in bytes.
+// StateStats contains statistics about the stored keys. Memory sizes are in bytes.
 type StateStats struct {
 	// Puts is the number of keys that were put, and Deletes is the number of keys that were
 	// deleted. They count the requests to all members. Both counters restart at 0 when this member
@@ -154,8 +154,8 @@ type MembershipStats struct {
 	// Voters and Learners are the numbers of members with and without a vote. Reached is
 	// the number of voters to which this member is connected, including itself.
 	Voters, Learners, Reached int64
-	// Zones is the number of zones with at least one member that may be a voter, or 0 if no member has a zone. CriticalZones is the number
-	// of zones whose loss alone would leave the connected voters without a majority.
+	// Zones counts the zones that have a member that is allowed to be a voter. It is 0 if no member has a zone. CriticalZones counts
+	// the zones that are a single point of failure: without such a zone, the connected voters are no majority.
 	Zones, CriticalZones int64
 	// Tolerance is the number of voters that can still fail before the cluster loses its majority. It is -1 unless this member is a leader
 	// with a majority.
@@ -189,8 +189,8 @@ type PeerStats struct {
 	Lag int64
 }
 
-// ServerStatsSink is an optional interface of a [Cluster] that makes the statistics of
-// this member's server available to the other members.
+// ServerStatsSink is an optional interface of a [Cluster]. A member's API server uses it to share its statistics with the other
+// members.
 type ServerStatsSink interface {
 	// TellServed sets the function that returns the statistics of the server. The
 	// function must be safe for concurrent use.

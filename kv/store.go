@@ -75,9 +75,8 @@ func (f WatchHandlerFunc) Take(b WatchBatch, err error) (more bool) { return f(b
 // CallbackWatch is a watch of a [CallbackWatcher]. Its methods are safe for concurrent
 // use, do not block, and have no effect after the watch has ended.
 type CallbackWatch interface {
-	// Wake starts the watch. Later calls make the watch check for new changes and for
-	// the end of its context. The store calls Wake after each change. After the
-	// context was canceled, the user of the watch must call Wake.
+	// Wake makes the watch check for new changes, and whether its context has ended. The first call starts the watch. The store calls
+	// Wake after each change. You must call it yourself after the context is canceled.
 	Wake()
 	// AskProgress requests a progress notification. The notification follows when the
 	// handler has received all changes up to the current revision. AskProgress returns
@@ -121,8 +120,8 @@ type LeaseResult struct {
 	Left time.Duration
 	// Keys contains the keys attached to the lease, in key order, if they were requested.
 	Keys [][]byte
-	// Creator is the [Caller.User] that has granted the lease, if the cluster had feature level 3. It is set only in the result of
-	// [Leaser.TimeToLive] on an embedded member.
+	// Creator is the [Caller.User] that created the lease. It is recorded from feature level 3 on. Only [Leaser.TimeToLive] on an
+	// embedded member returns it.
 	Creator string
 }
 
@@ -192,7 +191,8 @@ func (t EventType) String() string {
 	return "PUT"
 }
 
-// Match describes the effect of an event on the keys that a watch with a filter selects.
+// Match is used by watches with a filter. It says whether the key of an event has started to match the filter, still matches, or no
+// longer matches.
 type Match uint8
 
 const (

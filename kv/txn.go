@@ -93,8 +93,8 @@ type Op struct {
 	Kind OpKind
 	// Key is the key of a put. Key and End are the range of a delete, see [Range].
 	Key, End []byte
-	// Value, Lease and TTL are stored by a put. The maximum TTL is [MaxTTL]. If TTL is
-	// 0, the key does not expire, even if an earlier put set a TTL.
+	// A put stores the fields Value, Lease and TTL with its key. The maximum TTL is [MaxTTL]. A TTL of 0 removes any TTL that an
+	// earlier put has set.
 	Value []byte
 	Lease LeaseID
 	TTL   time.Duration

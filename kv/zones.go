@@ -67,9 +67,11 @@ func (m *MemberOverview) CurrentZone() string {
 	return m.Zone
 }
 
-// Zones returns the zones of the members, and a sentence that tells the operator whether the cluster survives the loss of a zone. Both are
-// empty if no member has a zone. The sentence is also empty if the cluster does not serve requests, if it is unknown how many voters can
-// fail, or if voters cannot reach each other.
+// Zones returns the zones of the members. The summary tells the operator whether the cluster survives the loss of a zone. Both results
+// are empty if no member has a zone.
+//
+// The summary is also empty in three cases: the cluster serves no requests, its fault tolerance is unknown, or voters cannot reach each
+// other.
 func (o *Overview) Zones() (zones []Zone, summary string) {
 	members, level := make([]Member, len(o.Members)), uint32(0)
 	for i := range o.Members {

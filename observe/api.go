@@ -85,12 +85,10 @@ type API struct {
 
 func (e API) Name() string { return nameOf(apiNames[:], e.Op) }
 
-// Phases contains the time from the start of a write until the end of each phase. A field is 0
-// if the time is unknown. Otherwise it is never less than the fields before it. If several
-// writes share a log entry, their fields from Queued to Applied are equal.
+// Phases says when each phase of a write ended, measured from the start of the write. The times therefore never decrease from field to
+// field, except that 0 means unknown. Writes in the same log entry have the same times for the phases Queued to Applied.
 type Phases struct {
-	// Queued: this member removed the write from its queue. It then appends the write to the
-	// log or sends it to the leader.
+	// Queued is the time until the write left this member's queue, to be appended to the log or sent to the leader.
 	Queued time.Duration
 	// Logged: the entry is durable on this member.
 	Logged time.Duration

@@ -36,8 +36,7 @@ func (e Apply) Name() string { return nameOf(applyNames[:], e.Kind) }
 
 const proposalName = "operation.replicated"
 
-// Proposal is the event of a write with a [Trace]. Each member reports this event after it has
-// applied the write.
+// Proposal is an event with the timing of a traced write; see [Trace]. Each member reports it after applying the write.
 type Proposal struct {
 	Trace Trace
 	// Member is the ID of the member that reports the event. Role is its Raft role, as in [State].

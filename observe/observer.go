@@ -45,8 +45,8 @@ type Observer struct {
 	Backup func(Backup)
 }
 
-// Traces contains functions for calls with a [Trace]. If any of them is set, the member reads
-// the trace from the context of each call, and sends it to all members with each write.
+// Traces contains the callbacks for distributed tracing. Setting any of them enables tracing. The member then reads the [Trace] from
+// each call's context, and replicates it with each write.
 type Traces struct {
 	// Traced is like [Observer.API], but is called only for calls with a trace.
 	Traced func(API)

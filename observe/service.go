@@ -125,8 +125,7 @@ const (
 	// LimitHit: a request was rejected because of a limit, or a limit such as the memory limit
 	// was reached.
 	LimitHit LimitKind = iota + 1
-	// LimitCleared: the member accepts requests again after a limit such as the memory limit
-	// had stopped them.
+	// LimitCleared: the member is below a limit again, such as the memory limit, and no longer rejects requests because of it.
 	LimitCleared
 )
 

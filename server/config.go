@@ -36,8 +36,8 @@ type Config struct {
 	Addrs []string
 	// Listeners are used in addition to Addrs. The Server closes them.
 	Listeners []net.Listener
-	// TLS is the configuration for all addresses except those of [Listen]; nil
-	// means no TLS. The Server sets NextProtos.
+	// TLS is the TLS configuration of the server; nil means no TLS. Listeners that were wrapped with [Listen] use their own
+	// configuration instead. The Server sets NextProtos.
 	TLS *tls.Config
 	// Logger is the logger; default: no log output. Its handler is called in the background, so it cannot block the server.
 	// If it falls behind by thousands of records, further records are lost, and a warning reports their number.
@@ -150,12 +150,12 @@ type AuthConfig struct {
 	Token string
 	// TTL is how long a simple token is valid after its last use; default 5 min, as in etcd.
 	TTL time.Duration
-	// Required makes the server reject all calls except health and version until authentication is
-	// on. It also rejects calls that disable authentication. The member must support users.
+	// Required makes authentication mandatory. Until it is enabled, the server answers only health and version requests. The server
+	// also refuses to disable it. The member must support user accounts.
 	Required bool
-	// IssuerSecretsDir is a directory with the secrets for OpenID Connect issuers. Each file is optional, and has the name of its
-	// issuer. If people log in at the issuer with a browser, the file contains the OAuth client secret. For other issuers, it contains
-	// a bearer token with which the server requests the issuer's keys. The server reads the file at each use.
+	// IssuerSecretsDir is a directory with one optional file per OpenID Connect issuer, named after the issuer. For an issuer with
+	// browser logins, the file contains the OAuth client secret. For other issuers, it contains a bearer token for downloading their
+	// signing keys. The server reads the file at each use.
 	IssuerSecretsDir string
 }
 

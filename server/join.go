@@ -9,9 +9,10 @@ import (
 type JoinKeys struct {
 	// Cluster is the name of the cluster.
 	Cluster string
-	// Secrets contains the cluster secrets, one per line. Authorities contains the certificates of the cluster's certificate authorities,
-	// and AuthorityKey the private key of one of them, both as PEM. Unlike Secrets and AuthorityKey, the fields Cluster and Authorities are
-	// available to every authenticated client.
+	// Secrets contains the cluster secrets, one per line. Authorities contains the cluster's CA certificates, and AuthorityKey the
+	// private key of one CA, both as PEM.
+	//
+	// Secrets and AuthorityKey are confidential. Every authenticated client can read the fields Cluster and Authorities.
 	Secrets, Authorities, AuthorityKey string
 	// Settings contains settings of 'concord serve' that must be equal on all members, by name.
 	Settings map[string]string

@@ -33,7 +33,7 @@ func (s *Starting) SetReason(reason string) { s.server.SetReason(reason) }
 // Live returns nil, because the process runs.
 func (s *Starting) Live(context.Context) error { return nil }
 
-// Ready returns the reason why the member does not serve requests yet.
+// Ready always returns an error, which explains why the member does not serve requests yet.
 func (s *Starting) Ready(context.Context) error { return errors.New(s.server.Reason()) }
 
 // Stop closes all client connections, but not the listeners. Before it closes a connection, it responds to the requests in progress,

@@ -22,8 +22,9 @@ type Service struct {
 	Invalid []InvalidKey `json:"invalid,omitempty"`
 	// Stopped contains the disabled instances that are not registered at present, sorted by ID.
 	Stopped []StoppedInstance `json:"stopped,omitempty"`
-	// Crashed contains the instances that have ended within the last hour without a deregistration, sorted by ID: their lease
-	// has expired, or [ReportCrash] was called. Their state is Down. An instance leaves this list when it registers again.
+	// Crashed lists the instances that crashed within the last hour, sorted by ID. A crash means that the lease expired without a
+	// deregistration, or that [ReportCrash] was called. These instances have the state Down. They leave the list when they register
+	// again.
 	Crashed []Instance `json:"crashed,omitempty"`
 }
 
@@ -40,9 +41,9 @@ type InvalidKey struct {
 	Reason string `json:"reason"`
 }
 
-// Healthy returns the instances that clients should use: the instances that are up, and the instances
-// whose field Retained is true (see [Service.MassFailure]). If the service has no such instance, Healthy returns the
-// instances whose state is unknown. If tags are given, Healthy returns only instances with all these tags.
+// Healthy returns the instances that clients should use. Normally, these are the instances that are up. During a [Service.MassFailure],
+// it also returns the failed instances that are marked as Retained. If this gives no instances, it falls back to those in the state
+// [Unknown]. Finally, it omits each instance that lacks one of the given tags.
 func (s Service) Healthy(tags ...string) []Instance {
 	healthy := s.filter(func(in *Instance) bool { return in.State == Up || in.Retained })
 	if len(healthy) == 0 {
@@ -87,9 +88,8 @@ type Catalog struct {
 	services map[string]map[string]*entry // by name and ID
 }
 
-// entry contains the decoded values of five keys of one service instance: the registration, the
-// health state, the maintenance key, and the copies of the registration after a mass failure and
-// after a crash. Each of these keys can be missing.
+// entry contains the decoded keys of one service instance. Three keys store its registration, health state and maintenance state. Two
+// more store copies of the registration: one after a mass failure, and one after a crash. Each key can be missing.
 type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; instance is then nil
@@ -136,7 +136,8 @@ func (c *Catalog) set(key string, k *kv.KeyValue) {
 	c.services[r.Service][r.ID] = e
 }
 
-// set updates e after one of the keys of its service instance has changed; kind says which one. k is nil if the key was deleted.
+// set updates the service instance e from a changed key. An instance has several keys, and the parameter "kind" says which one has
+// changed. k is nil if the key was deleted.
 func (e *entry) set(kind servicekey.Kind, r servicekey.Ref, k *kv.KeyValue) {
 	parse := func() (*Instance, error) {
 		in, err := parseInstance(r, k.Value)

@@ -26,7 +26,7 @@ type Check struct {
 	// A registration also accepts the short forms "tcp", "grpc" and "/PATH" (HTTP). These forms use the address
 	// and the port of the instance.
 	URL string `json:"url"`
-	// Interval is the time between two executions on one member, at least 100 ms; default 5 s.
+	// Interval is the time between two runs of the health check by the same member, at least 100 ms; default 5 s.
 	Interval time.Duration `json:"interval,omitempty"`
 	// Timeout is the time limit of one execution of the check, at most 30 s; default 2 s.
 	Timeout time.Duration `json:"timeout,omitempty"`
@@ -47,7 +47,8 @@ type Check struct {
 	// CACert contains the certificates, in the PEM format, of the authorities that a check with TLS trusts. By default,
 	// the check trusts the authorities of the member's machine.
 	CACert string `json:"ca_cert,omitempty"`
-	// ServerName is the name that a check with TLS sends, and expects in the certificate; default: the host of the URL.
+	// ServerName is the TLS server name (SNI) of the health check. The server's certificate must contain this name. The default is the
+	// host of the URL.
 	ServerName string `json:"server_name,omitempty"`
 }
 

@@ -45,9 +45,9 @@ func timeOf(millis int64) time.Time {
 	return time.UnixMilli(millis).UTC()
 }
 
-// Forget discards the failed instances of a service: those that clients still receive because of a mass failure (see
-// [Service.MassFailure]), and those in [Service.Crashed]. This ends the mass failure. Registered instances remain. Forget returns the
-// sorted IDs of the discarded instances.
+// Forget discards the failed instances of a service, and returns their sorted IDs. Registered instances remain.
+//
+// It clears [Service.Crashed]. It also ends a [Service.MassFailure], so that clients no longer receive the failed instances.
 func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error) {
 	name, err = ParseName(name)
 	if err != nil {
@@ -77,7 +77,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		}
 	}
 	found := before.Service(name)
-	// The store also has backup copies of healthy instances (see servicekey.Retained). Select only the instances that have failed.
+	// Report only the service instances that have really failed; they have Instance.Retained set. The deleted keys are no reliable
+	// list: after a mass failure, they also include copies of healthy instances (servicekey.Retained).
 	retained := found.filter(func(in *Instance) bool { return in.Retained })
 	for _, in := range slices.Concat(retained, found.Crashed) {
 		ids = append(ids, in.ID)

@@ -27,7 +27,7 @@ const (
 
 // Limits of an instance.
 const (
-	// MaxValue is the maximum size in bytes of the JSON of an instance, and of a check.
+	// MaxValue is the maximum size of a JSON-encoded [Instance], in bytes. The same limit applies to a [Check].
 	MaxValue = 8 << 10
 	maxName  = 63 // a DNS label
 	maxID    = 260
@@ -41,8 +41,8 @@ type State string
 const (
 	Up   State = "up"
 	Down State = "down"
-	// Unknown is the state of a new or recovering instance until its health check has succeeded
-	// [Check.UpAfter] times or has failed; see [Check.DownAfter].
+	// Unknown means that the health of a new or recovering service instance is not decided yet. The instance becomes Up after
+	// [Check.UpAfter] successful health checks. For when it becomes Down, see [Check.DownAfter].
 	Unknown State = "unknown"
 )
 
@@ -76,7 +76,8 @@ type Instance struct {
 	Since time.Time `json:"since,omitzero"`
 	// Output is the last output of a crashed program; see [ReportCrash].
 	Output string `json:"output,omitempty" input:"zero"`
-	// Retained is true if the instance has failed, but clients still receive the instance because of a mass failure.
+	// Retained is true if the instance has failed, but is still returned to clients. This happens if most instances of a service fail
+	// within seconds; see [Service.MassFailure].
 	Retained bool `json:"retained,omitempty"`
 	// Disabled is true between [Disable] and [Enable]. The state is then Down, and Reason starts with "disabled".
 	Disabled bool `json:"disabled,omitempty"`
@@ -98,12 +99,12 @@ type storedInstance struct {
 	Tags    []string          `json:"tags,omitempty"`
 	Meta    map[string]string `json:"meta,omitempty"`
 	Weight  int               `json:"weight,omitempty"`
-	// AllTags replaces Tags if a tag contains a space or a comma. This is necessary because clients of Concord's first release ignore an
-	// instance with such a tag in Tags.
+	// AllTags is used instead of Tags if any tag contains a space or a comma. If such a tag were in Tags, clients of Concord's first
+	// release would ignore the whole service instance.
 	AllTags []string `json:"all_tags,omitempty"`
 }
 
-// Value returns the JSON that the key of the instance contains.
+// Value encodes the service instance as JSON, in the form in which the registry stores it.
 func (in Instance) Value() []byte {
 	stored := storedInstance{Address: in.Address, Port: in.Port, Tags: in.Tags, Meta: in.Meta}
 	if slices.ContainsFunc(in.Tags, isExtendedTag) {

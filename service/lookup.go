@@ -42,8 +42,8 @@ func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error
 	return all, nil
 }
 
-// firstPage is the maximum number of keys that the first request of a read returns. Instances are small, so this limit can be high enough
-// that most lookups need only one request.
+// firstPage is the maximum number of keys in the first range read of a service lookup. The values are small, so the limit can be high.
+// Most lookups then need only one read.
 const firstPage = 5000
 
 // levelOf returns the optional read level of a call.
@@ -71,12 +71,11 @@ func read(ctx context.Context, s kv.KV, prefix string, level []kv.ReadLevel) (*C
 }
 
 const (
-	// Between two results, Watch pauses for pausePerInstance multiplied by the number of instances.
-	// Each result contains all instances of the service. Without the pause, a change of all n
-	// instances would cause n results and take O(n²) time.
+	// pausePerInstance slows down [Watch] for large services: with n instances, it pauses for n*pausePerInstance between two results.
+	// Each result lists all instances. Without the pause, changing all n instances would produce n results and take O(n²) time.
 	pausePerInstance = 20 * time.Microsecond
-	// If most instances disappear at once, Watch delays its result by massFailureDelay. During this
-	// time, the leader can detect a mass failure and retain the instances.
+	// massFailureDelay is how long Watch holds back a result in which most instances have suddenly disappeared. This gives the leader
+	// time to detect a mass failure and put them back; see [Service.MassFailure].
 	massFailureDelay = 50 * time.Millisecond
 )
 
@@ -127,9 +126,8 @@ func (s Service) clone() Service {
 	return s
 }
 
-// halved reports whether more than half of the healthy instances have disappeared between two states of a service. The cause can be a mass
-// failure that the leader has not detected yet. Once the leader detects it, clients receive the failed instances again; see
-// [Service.MassFailure].
+// halved reports whether a service has just lost more than half of its healthy instances. This may be a mass failure that the leader
+// has not detected yet; see [Service.MassFailure]. It returns false if the service had fewer than five instances.
 func halved(before, after Service) bool {
 	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
 }

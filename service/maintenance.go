@@ -39,8 +39,8 @@ func Disable(ctx context.Context, s kv.KV, name, id, reason string) error {
 	})
 }
 
-// Enable ends the effect of [Disable]. The health check has continued, so the instance has its current state at once.
-// Enable returns [ErrNotRegistered] if the instance is neither registered nor disabled.
+// Enable reverses [Disable] for a service instance. Health checks keep running while an instance is disabled, so its health is known
+// immediately. Enable returns [ErrNotRegistered] if the instance is neither registered nor disabled.
 func Enable(ctx context.Context, s kv.KV, name, id string) error {
 	ref, err := parseRef(name, id)
 	if err != nil {
@@ -58,8 +58,9 @@ func Enable(ctx context.Context, s kv.KV, name, id string) error {
 	})
 }
 
-// changeMaintenance reads the keys of an instance, passes them to the function plan, and executes the operations that plan returns. It
-// starts again if a key has changed in the meantime. If the instance is not registered, plan receives nil and the zero value.
+// changeMaintenance disables or enables a service instance. The callback receives the instance's registration and health state, and
+// returns the operations to execute. Both arguments are zero if the instance is not registered. If either changes concurrently,
+// changeMaintenance starts again.
 func changeMaintenance(ctx context.Context, s kv.KV, ref servicekey.Ref, plan func(*kv.KeyValue, servicekey.HealthValue) []kv.Op) error {
 	keys := [][]byte{ref.InstanceKey(), ref.HealthKey(), ref.RetainedKey(), ref.MaintenanceKey()}
 	for {

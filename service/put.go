@@ -77,10 +77,8 @@ func invalidTTL(ttl time.Duration) error {
 	return invalidf("invalid TTL %v: must be at least %v", ttl, MinTTL)
 }
 
-// validate validates an instance. If s provides the member list, validate also rejects a health
-// check that would connect to a port of a cluster member. The caller thus receives this error when
-// it registers the instance. The members repeat this validation each time before a health check
-// connects.
+// validate checks an instance before it is registered. If s can list the members, it also rejects a health check that targets a
+// member's port. This only gives the caller an early error: the members enforce the same rule whenever a health check connects.
 func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	in, err := in.Validate()
 	if err == nil && in.extension() != "" {
@@ -101,8 +99,8 @@ func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	return in, nil
 }
 
-// renewUnchanged renews the lease of an instance that is already registered with the same fields
-// and TTL. Otherwise it returns false.
+// renewUnchanged checks whether the service instance is already registered with identical settings and TTL. If so, it only renews the
+// lease and returns true.
 func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Duration) (done bool, err error) {
 	stored, err := findUnchanged(ctx, s, in)
 	if stored == nil {
@@ -115,7 +113,8 @@ func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Durat
 	return err == nil && renewed.TTL == ttl.Truncate(time.Millisecond), ignore(err, kv.ErrLeaseNotFound, kv.ErrPermissionDenied)
 }
 
-// findUnchanged returns the key of an instance that is registered with the same fields, or nil.
+// findUnchanged checks whether the service instance is already registered with identical settings. If so, it returns the key-value pair
+// that stores the registration. Otherwise it returns nil.
 func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, error) {
 	stored, err := kv.Get(ctx, s, in.ref().InstanceKey(), kv.Strong)
 	if err != nil || !bytes.Equal(stored.Value, in.Value()) || stored.Expires != 0 {
@@ -134,8 +133,8 @@ func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, err
 	return &stored, nil
 }
 
-// hasCheck reports whether a service instance has a health check, judging by its health key. A disabled instance has a health key even
-// without a check.
+// hasCheck reports whether a service instance has a health check. The first argument is the key that stores the instance's health
+// state. A disabled instance has that key even without a health check.
 func hasCheck(health, instance kv.KeyValue) bool {
 	if h := servicekey.ParseHealth(health.Value); h.Disabled {
 		return h.CheckState != ""
@@ -165,8 +164,8 @@ func DryRun(ctx context.Context, s kv.Store, in Instance) error {
 	if err != nil {
 		return err
 	}
-	// This transaction has no comparisons, so the store never executes the branch Failure. But the
-	// store still checks the permissions for the operations in this branch.
+	// Check the permissions without writing anything. The store checks the permissions for both branches of a transaction. Without
+	// comparisons, it never executes the Failure branch.
 	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0, servicekey.HealthValue{State: string(Unknown)})})
 	return explainPermission(in, err)
 }
@@ -182,8 +181,8 @@ func explainPermission(in Instance, err error) error {
 	return fmt.Errorf("%w: the registration needs the permission to write %s", err, needed)
 }
 
-// putOps returns the operations that register a valid instance. lease can be 0. If the instance has a check, the last
-// operation sets its health state. Otherwise clients would see the instance as "up" before its check has run.
+// putOps returns the operations that register a service instance, which must be valid. lease can be 0. If the instance has a health
+// check, the last operation stores its health state. Without a stored state, the instance would appear as "up" before its first check.
 func putOps(in Instance, lease kv.LeaseID, health servicekey.HealthValue) []kv.Op {
 	r := in.ref()
 	ops := []kv.Op{{Kind: kv.OpPut, Key: r.InstanceKey(), Value: in.Value(), Lease: lease}}
@@ -194,7 +193,7 @@ func putOps(in Instance, lease kv.LeaseID, health servicekey.HealthValue) []kv.O
 	return ops
 }
 
-// write writes the keys of a valid instance, and returns their revision. lease can be 0.
+// write stores a service instance, which must be valid, and returns the revision of the write. The lease ID 0 means no lease.
 func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revision, error) {
 	t := kv.Txn{Success: putOps(in, lease, servicekey.HealthValue{State: string(Unknown)})}
 	if in.Check != nil {
@@ -225,9 +224,11 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 }
 
-// detachCheck gets rid of an old health check that the caller has no permission to delete. It acts only if the given instance is already
-// registered with a different address or port, because the check would then keep testing the old address. detachCheck deletes the key of
-// the registered instance. The next write creates an instance key that is newer than the check, which makes the leader delete the check.
+// detachCheck removes the health check of a service instance whose address or port changes. The check would otherwise keep testing the
+// old address.
+//
+// This is a workaround for clients without permission to delete the check. It deletes the instance, which the next write creates again.
+// The check is then older than its instance, and the leader deletes such checks.
 func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.HealthKey())
@@ -250,9 +251,11 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck tests whether the stored health state also applies to in, which requires that the stored instance has the same address, port
-// and check. If so, it returns the comparisons with which a transaction verifies that this is still true. It returns nil otherwise, and
-// also if the caller may not read the keys.
+// sameCheck tests whether a service instance can keep its health state during an update. For this, its address, port and health check
+// must be unchanged.
+//
+// On success, it returns comparisons that protect the update against concurrent changes. It returns nil if something has changed, or if
+// the caller may not read the stored instance.
 func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
@@ -272,17 +275,17 @@ func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) 
 	}, nil
 }
 
-// Deregister removes an instance, even if it has crashed or is retained after a mass failure. The leader then
-// deletes the health check of the instance. Deregister returns [ErrNotRegistered] if the instance does not
-// exist. A disabled instance is still disabled when it registers again.
+// Deregister removes a service instance, even one that is only still listed after a crash or a mass failure. It returns
+// [ErrNotRegistered] if the instance does not exist. The leader deletes the instance's health check afterwards. A disabled instance
+// stays disabled if it registers again.
 func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 	ref, err := parseRef(name, id)
 	if err != nil {
 		return err
 	}
 	res, err := retry.DeleteCurrent(keyclass.Intervention(ctx, "service deregister"), s, ref.InstanceKey(), deleteOps(ref))
-	// The transaction does not succeed if the instance has registered again during the call. This is no error: the registration
-	// counts as having happened after the deregistration.
+	// res.Succeeded is false if the instance has registered again during this call. Return no error then: the outcome is the same as a
+	// deregistration followed by a new registration.
 	if err == nil && res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted+res.Ops[2].Deleted == 0 {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
@@ -299,8 +302,8 @@ func DeregisterWithLease(ctx context.Context, s kv.KV, name, id string, lease kv
 	return deleteOwn(ctx, s, ref, lease)
 }
 
-// deleteOwn removes an instance that has the given lease. It reads the current revision first, because a delayed duplicate of the
-// transaction could otherwise delete a later registration with the same lease.
+// deleteOwn removes a service instance if it has the given lease. The transaction also requires that the key is unchanged since this
+// call read it. Otherwise, a delayed duplicate of the transaction could delete a later registration with the same lease.
 func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseID) (removed bool, err error) {
 	key := ref.InstanceKey()
 	found, err := s.Range(ctx, kv.Range{Key: key, KeysOnly: true})
@@ -309,8 +312,8 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	}
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	// If the lease has expired, the instance key is gone. But the copy of the instance that is kept during a mass failure, or the key that
-	// records its crash, can still exist. Delete these two keys.
+	// The key of the service instance may have expired already. Still delete the two keys that can remain. One records the instance's
+	// crash. The other is a copy of the instance, kept for clients when most instances fail at once.
 	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),

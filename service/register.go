@@ -54,10 +54,11 @@ type Registration struct {
 
 var errClosed = &kv.Error{Code: kv.FailedPrecondition, Message: "the registration is closed"}
 
-// Register registers an instance, and renews its lease once per third of the TTL. If the lease expires,
-// for example after a network failure, the registration writes its instances again. It also does so if an
-// instance was removed after [Check.RemoveAfter], or by another process that has used the same ID, but not
-// after [Deregister]. The context limits only this call: the instance exists until [Registration.Close] is called.
+// Register keeps a service instance registered until [Registration.Close] is called; ctx limits only this call. The instance's lease is
+// renewed three times per TTL.
+//
+// The instance is registered again automatically if its lease expires, if [Check.RemoveAfter] removes it, or if another process with
+// the same instance ID removes it. After [Deregister], it stays removed.
 func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Registration, error) {
 	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), instances: map[servicekey.Ref]*registered{}}
 	r.missing, r.uncertain = map[servicekey.Ref]bool{}, map[servicekey.Ref]bool{}
@@ -157,8 +158,8 @@ func (r *Registration) delete(ctx context.Context, ref servicekey.Ref) error {
 
 const closeTimeout = 5 * time.Second
 
-// revokeRetries is how often Close tries again to revoke the lease. Two retries are enough if two
-// of five members have failed.
+// revokeRetries is how many times Close retries the revocation of the lease. Three attempts in total reach a working member even if two
+// of five have failed.
 const revokeRetries = 2
 
 // Close deregisters all instances of the registration. If ctx has already ended, Close has its own time limit
@@ -239,8 +240,7 @@ func (r *Registration) keepAlive(ctx context.Context) {
 
 // renew renews the lease. If the lease has expired, renew writes all instances with a new lease.
 func (r *Registration) renew(ctx context.Context) error {
-	// This deadline makes a network client try another member before the lease expires, if one
-	// member does not respond.
+	// A member may fail to respond. With this deadline, the client tries another member before the lease expires.
 	renewal, cancel := context.WithTimeout(ctx, r.ttl)
 	defer cancel()
 	lease := r.leaseID()

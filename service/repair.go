@@ -19,9 +19,9 @@ type registered struct {
 	deregistered bool
 }
 
-// repair registers the instances again whose keys have disappeared although the lease exists. This happens if the leader removes an
-// instance after [Check.RemoveAfter], or if another process uses the same ID and then ends. An instance that a client has deregistered is
-// not registered again. The caller holds r.mu.
+// repair recreates the missing keys of service instances. A key can disappear while its lease is still valid. The leader may have
+// removed it after [Check.RemoveAfter], or another process may have used the same ID and then exited. repair skips instances that a
+// client has deregistered. The caller holds r.mu.
 func (r *Registration) repair(ctx context.Context) error {
 	all := slices.DeleteFunc(slices.Collect(maps.Values(r.instances)), func(in *registered) bool { return in.deregistered })
 	for batch := range slices.Chunk(all, repairBatch) {
@@ -61,7 +61,8 @@ func (r *Registration) restore(ctx context.Context, in *registered) (err error) 
 		return nil
 	}
 	health := servicekey.HealthValue{State: string(Unknown)}
-	// Start in the state Down, because clients can be sent to an instance whose state is Unknown.
+	// The service instance may have been removed because its health check failed. Register it again with the state Down. With the state
+	// Unknown, clients could send requests to it.
 	if in.Check != nil && in.Check.RemoveAfter > 0 {
 		health = servicekey.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
 	}
@@ -76,8 +77,8 @@ func (r *Registration) restore(ctx context.Context, in *registered) (err error) 
 	return err
 }
 
-// wasDeregistered reports whether a client has deleted the key of an instance while it belonged to this registration. It
-// returns false if the revision is compacted.
+// wasDeregistered reports whether a client has explicitly deregistered a service instance of r. To find out, it replays the watch
+// events of the instance's store key. It returns false if these events are compacted.
 func (r *Registration) wasDeregistered(ctx context.Context, in *registered) (bool, error) {
 	for b, err := range r.store.Watch(ctx, kv.WatchRequest{Key: in.ref().InstanceKey(), Start: in.present + 1}) {
 		switch {
@@ -91,7 +92,8 @@ func (r *Registration) wasDeregistered(ctx context.Context, in *registered) (boo
 			}
 			return false, nil
 		}
-		// The leader deletes only the key of the instance. Deregister deletes the health state in the same transaction.
+		// Find out whether a client or the leader has removed the service instance. A client's Deregister also deletes the key with the
+		// instance's health state. The leader's removal leaves that key in place.
 		health, err := r.store.Range(ctx, kv.Range{Key: in.ref().HealthKey(), Revision: b.Revision, KeysOnly: true})
 		removable := in.Check != nil && in.Check.RemoveAfter > 0
 		return err == nil && !(removable && len(health.KVs) > 0), ignore(err, kv.ErrCompacted)

@@ -8,11 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// extendedLevel is the feature level that a member needs to support disabled instances, and the features that [Instance.extension] names.
+// extendedLevel is the feature level that members need for the newer service features. Examples are disabled instances and tags with
+// spaces; [Instance.extension] lists more.
 const extendedLevel = 2
 
-// extension returns the name of a feature that this valid instance uses and that Concord's first release does not support. It returns "" if
-// there is none.
+// extension checks whether the service instance uses a feature that Concord's first release lacks. It returns the name of that feature,
+// or "". The instance must be valid.
 func (in Instance) extension() string {
 	switch c := in.Check; {
 	case strings.Contains(in.ID, "/"):

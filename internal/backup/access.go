@@ -17,8 +17,8 @@ import (
 // Access contains the data of a [State] that decides who can use the cluster, such as its users, roles and tokens. It remains valid
 // after [State.Close].
 type Access struct {
-	// Restored is true if this Access comes from a later cluster that was itself created by a restore. The backups do not record the
-	// point in time to which that cluster was restored.
+	// Restored is true if these users and tokens come from a later cluster that was created by a restore. A credential that is missing
+	// here was not necessarily revoked. The restore may have used a backup from before the credential existed.
 	Restored bool
 
 	tables  *auth.Tables
@@ -33,7 +33,8 @@ type Access struct {
 	revision kv.Revision
 }
 
-// Access returns the credentials of the state, and the fingerprints of the cluster keys that a key rotation has replaced.
+// Access returns the access control data in s, such as users, roles and tokens. The result also has fingerprints of the cryptographic
+// keys that key rotations have retired.
 func (s *State) Access() (Access, error) {
 	a := Access{tables: s.machine.DatedAuthTables(), retired: s.machine.RetiredKeys(), secrets: s.machine.SecretKeys()}
 	a.backups = s.machine.BackupSchedule().BackupSchedule
@@ -54,8 +55,8 @@ func (s *State) Access() (Access, error) {
 // OnlyKeys returns an Access that contains only the fingerprints of the cluster keys that a key rotation has replaced.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a copy of the Access without its users, roles, tokens, issuers and rules. If the copy is used in
-// [Ending].Later, it causes no credential to be removed.
+// WithoutCredentials returns a copy in which the users, roles, tokens, JWT issuers and login rules are unknown. A restore does not
+// treat unknown credentials as revoked; see [Ending].Later.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
@@ -74,17 +75,20 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 	return a, added
 }
 
-// Continues reports whether the cluster of a was restored from the cluster of earlier. A backup does not record this, so Continues
-// requires two indications: both clusters know the same credential, and the revision of a is so high that a restore must have derived
-// it from the clock (see [Plan].Now). The credential alone proves nothing, because a new cluster can have the same root token.
+// Continues guesses whether this cluster was restored from a backup of the given cluster. Backups do not record this, so it requires
+// two signs.
+//
+// (1) Both clusters know the same credential. This alone proves nothing, because a new cluster can reuse a root token.
+//
+// (2) This cluster's revision is huge. A restore sets the revision to the current time in microseconds; see [Plan].Now.
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
 	return a.revision > minClock && knowsCredential
 }
 
-// TakeAccess replaces the users, roles, tokens, issuers and rules of the state with those of newest. After this call, [State.Apply] must
-// not be used.
+// TakeAccess replaces the users, roles, tokens, JWT issuers and login rules in s with the given ones. Do not call [State.Apply]
+// afterwards.
 func (s *State) TakeAccess(newest Access) error {
 	if level := s.machine.ClusterLevel(); newest.level > level { // the snapshot would omit limits and suspensions
 		return kv.Errorf(kv.FailedPrecondition, "the newest access needs feature level %d, but the restored state has level %d",
@@ -94,8 +98,8 @@ func (s *State) TakeAccess(newest Access) error {
 	return nil
 }
 
-// Lacks describes the access that the newer state newest grants and that s does not grant, as one line of text per credential or role. It
-// omits the tokens of machines, and tokens that have expired at the time now.
+// Lacks lists the access rights that exist in the given newer state, but not in s. It returns one line of text per credential or role.
+// It omits expired tokens and the tokens of machines.
 func (s *State) Lacks(newest Access, now time.Time) []string {
 	if !s.machine.AuthTables().Enabled() {
 		return nil
@@ -113,22 +117,23 @@ func (s *State) HasToken(secret string) bool {
 // time Now are always removed.
 type Ending struct {
 	Now time.Time
-	// Later contains the [Access] of newer states of the same cluster. Access that was withdrawn in one of these states is also
-	// removed from the restored state.
+	// Later contains the users, roles and tokens from newer states of the same cluster. Anything that was revoked there is also removed
+	// from the restored state.
 	Later []Access
-	// If KeepCredentials is true, credentials are retained even if they were deleted or revoked in the states in Later. Cluster keys
-	// that a key rotation has replaced in these states still count as replaced.
+	// KeepCredentials keeps the restored credentials valid, even if they were deleted or revoked after the backup. Cryptographic keys
+	// that a key rotation has replaced stay invalid.
 	KeepCredentials bool
-	// If Machines is true, the root tokens of the former machines and the join tokens are removed.
+	// If Machines is true, the restore removes all join tokens, and the root tokens of the old cluster's machines.
 	Machines bool
-	// Encrypted is true if the source of the restore has encrypted backups.
+	// Encrypted is true if the backup location that is being restored from contains encrypted backups.
 	Encrypted bool
-	// Recipients is the fingerprint of the public keys for which the newest backup at the source of the restore is encrypted, or 0 if it is
-	// unknown.
+	// Recipients is a fingerprint of the public keys that encrypted the newest backup in the restore's source. It is 0 if these keys
+	// are unknown.
 	Recipients uint32
 }
 
-// EndAccess removes the credentials and permissions that e selects from the state. After this call, [State.Apply] must not be used.
+// EndAccess removes the credentials and permissions that e selects from the restored state, such as expired or revoked ones.
+// [State.Apply] must not be called afterwards.
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
 	own, _ := archive.ParseRecipients(s.machine.BackupSchedule().Recipients) // invalid ones count as none
@@ -144,8 +149,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		if e.KeepCredentials && later.tables != nil {
 			step.Later = nil
 			later.revoked = nil
-			// If the cluster's keys were rotated after the restored state, revoke the machines' old tokens despite KeepCredentials.
-			// These tokens could otherwise be used to fetch the new keys.
+			// If the cluster's cryptographic keys were rotated after the backup, revoke the old tokens of its machines. Do so even if
+			// KeepCredentials is set. Anyone with such a token could otherwise fetch the new keys.
 			step.Machines = len(later.retired) > ownRetired
 			step.Except = later.tables
 		}
@@ -169,8 +174,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	return ended, s.recordRevoked(revoked)
 }
 
-// recordRevoked writes each of the given keys to the store, unless it already exists. Each key marks one token as revoked. Without such a
-// key, the option --root-token-file would add the revoked token again.
+// recordRevoked creates the given store keys if they are missing. Each key records that one token was revoked. Without this record, a
+// start with --root-token-file would make the token valid again.
 func (s *State) recordRevoked(keys []string) error {
 	slices.Sort(keys)
 	var puts []kv.Op
@@ -191,12 +196,12 @@ func (s *State) AddRootToken(id kv.TokenID) error {
 	return s.machine.ApplyOffline(machine.EncodeCreateAccessToken(nil, &token))
 }
 
-// Retired reports whether a key rotation has replaced one of the cluster keys with the given fingerprints.
+// Retired reports whether any of the fingerprints belongs to a cryptographic key that a rotation has replaced.
 func (s *State) Retired(keys []machine.Fingerprint) bool {
 	return slices.ContainsFunc(s.machine.RetiredKeys(), func(key machine.Fingerprint) bool { return slices.Contains(keys, key) })
 }
 
-// Credentials contains the names of the tokens, users, issuers and rules of a cluster.
+// Credentials lists a cluster's access tokens, users, JWT issuers and login rules by name.
 type Credentials struct{ Tokens, Users, Issuers, Rules []string }
 
 // Lines returns the kind and the name of each credential.

@@ -84,9 +84,9 @@ func fileReader(f vfs.File) (io.Reader, error) {
 	return io.NewSectionReader(f, 0, size), nil
 }
 
-// Save stores the output of write as a backup at path, which must not exist. The file gets its name
-// only after it is complete, verified and durable. Its mode is 0600. The function verify reads the
-// complete file; for an uncompressed backup, it is [Verify].
+// Save creates a backup file with mode 0600 at path, which must not exist. The first callback writes the content. The second must read
+// and check the whole file; pass [Verify] for an uncompressed backup. The file appears at path only when it is complete, verified and
+// durable.
 func Save(path string, write func(io.Writer) error, verify func(io.Reader) (Meta, error)) (m Meta, err error) {
 	// Use Lstat to check whether the path exists. Open would block on a named pipe. Stat would not
 	// find a dangling symlink, which must not be replaced either.

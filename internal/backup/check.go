@@ -23,7 +23,7 @@ type Report struct {
 	// Snapshots are all snapshots with a readable header, newest first.
 	Snapshots []SnapshotReport
 	Log       wal.Report
-	// From is the log index of the snapshot with which the replay of the log started.
+	// From is the index of the snapshot that the check has loaded before it replayed the log.
 	From uint64
 	// Status is the state after the last entry that is known to be committed: applied index,
 	// revision, hash and keys. It is zero if there is no valid snapshot.

@@ -11,9 +11,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// inspectIdentity reads the member file in dir, and classifies the directory as a starting member would before it reads the log and
-// the snapshots. It calls damage for each damaged or missing file, and if the member file records that log entries were lost. It does
-// not report a missing log; the caller does that. member is zero unless member.json is valid.
+// inspectIdentity reads member.json and determines the state of the data directory, without reading the log or the snapshots. The first
+// result is zero unless member.json is valid.
+//
+// The callback receives an error for each damaged or missing file, and for a recorded loss of log entries. The caller must report a
+// missing log itself.
 func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member memberfile.File, state start.State, err error) {
 	facts, identityErr, err := start.Inspect(fsys, dir)
 	if _, newer := errors.AsType[*memberfile.FormatError](err); newer {

@@ -163,7 +163,7 @@ func (o *overlay) SyncDir(string) error { return nil }
 
 func (o *overlay) Lock(name string) (io.Closer, error) { return o.base.Lock(name) }
 
-// pageBytes is the size of the pages of a file that an overlay stores in memory.
+// pageBytes is the block size in which the overlay file system keeps changed file contents in memory.
 const pageBytes = 4096
 
 // overlayFile is a file in an overlay. Its changed pages are in memory.

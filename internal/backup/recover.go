@@ -93,8 +93,8 @@ func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err er
 	if done.Member.ClusterID == 0 {
 		return done, errors.New("the member does not belong to a cluster yet; start it without recovery")
 	}
-	// wal.Open would replace a lost log by an empty one. That would hide the loss, because a member that has just joined
-	// also has an empty log.
+	// Check that the log exists, because wal.Open would silently create an empty one. The loss could then not be detected: an empty log
+	// is normal for a member that has just joined.
 	hasLog, err := wal.Exists(fsys, filepath.Join(dir, "wal"))
 	if err != nil {
 		return done, err
@@ -156,7 +156,7 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	now := int64(m.Status().Time)
-	// The removal of the other members is a new entry after the last one, in a term that this member has never seen.
+	// Remove the other members at a new log position: the next index, and a higher term than this member has ever seen.
 	at := wal.Position{Index: choice.Last + 1, Term: max(lastTerm, r.log.State().Term, choice.Snapshot.Term) + 1}
 	if err := r.saveBranch(m); err != nil {
 		return err
@@ -185,7 +185,8 @@ func (r *recovery) run() (err error) {
 	if _, err := store.Create(meta, write); err != nil {
 		return err
 	}
-	// The directory with the snapshot must be durable before the reset, after which the log no longer has the data.
+	// Make the snapshot's directory durable first. The log reset below discards all entries, so the data then exists only in the
+	// snapshot.
 	if err := r.fs.SyncDir(r.dir); err != nil {
 		return err
 	}
@@ -212,8 +213,8 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
-// branchesAfter reads the list of past recoveries from branches.json in dir, and returns it with the argument next as its new last element.
-// self and m are the member ID and the state before this new recovery. A damaged file counts as empty.
+// branchesAfter reads the list of disaster recoveries from branches.json in dir, and returns it with the new recovery appended. A
+// damaged file counts as empty. Pass the member ID and the state machine as they were before the new recovery.
 func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, next memberfile.Recovery) (memberfile.Branches, error) {
 	b, err := memberfile.LoadBranches(fsys, dir)
 	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {
@@ -244,9 +245,9 @@ func (r *recovery) replay(m *machine.Machine) (replica.Choice, error) {
 		return choice, fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
 	}
 	r.history.Sync()
-	// Apply the remaining entries, which are not known to be committed. Their history records are not written to the journal yet, but
-	// stay in the [machine.Feed] until the recovery has taken effect. The reason is that a leader of the old cluster can still replace
-	// these entries if the recovery fails.
+	// Apply the remaining entries, which may be uncommitted. Do not write their history records to disk yet: if the recovery fails, a
+	// leader of the old cluster can still replace these entries. The records wait in the [machine.Feed] until the recovery has taken
+	// effect.
 	return choice, state.replay(r.log, choice.Last, func() {})
 }
 
@@ -263,8 +264,8 @@ func promotionOf(member kv.Member) (changes []machine.MemberChange) {
 	return append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: member.ID, Demoted: member.Demoted}})
 }
 
-// removeOtherMembers makes this member the only member and a voter, with one entry at the given position. It also skips
-// the revisions that the removed members or lost entries may have used.
+// removeOtherMembers makes this member the only member of the cluster, and a voter. It applies this change as one log entry at the
+// given position. It also raises the revision, to avoid reusing revisions of the removed members or of lost entries.
 func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) error {
 	self := kv.MemberID(r.done.Member.ID)
 	var promotion, removals []machine.MemberChange

@@ -33,8 +33,8 @@ type stored struct {
 	log       *wal.Log
 }
 
-// choose loads into m the snapshot that a start would load; see [replica.ChooseSnapshot]. It returns an error if the start
-// would fail. It calls failed for each snapshot that it cannot load. The state is nil if no snapshot was loaded.
+// choose loads into m the snapshot that the member would use at startup; see [replica.ChooseSnapshot]. It returns an error if the
+// member could not start. The callback receives the error of each unusable snapshot. The State is nil if no snapshot was loaded.
 func (s stored) choose(m *machine.Machine, failed func(error)) (*State, replica.Choice, error) {
 	var state *State
 	data := replica.Stored{ID: s.member.ID, Cluster: s.member.ClusterID, Log: s.log, Snapshots: s.snapshots.List()}
@@ -85,7 +85,7 @@ func (s *State) replay(log *wal.Log, last uint64, applied func()) error {
 	return nil
 }
 
-// State is the state of a backup in memory, to which later log entries can be applied.
+// State is a state machine that was loaded from a backup into memory. Later log entries can be applied to it.
 type State struct {
 	// From is the metadata of the backup.
 	From snapshot.Meta
@@ -145,7 +145,7 @@ func (s *State) Hash() (index, hash uint64) { return s.machine.Hash() }
 // Status returns the revision and the size of the state.
 func (s *State) Status() kv.Status { return s.machine.Status() }
 
-// View returns a view of the keys. The caller must close it before the state.
+// View returns a view of the keys. The caller must close the view before closing s.
 func (s *State) View() kv.StoreView { return s.machine.StoreView() }
 
 // Close releases the memory of the state.

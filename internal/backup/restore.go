@@ -40,10 +40,11 @@ type Plan struct {
 	// clients start again. If Bump is 0, the cluster continues at the revision of the backup and
 	// retains the history. Use 0 only if nothing was written after the backup.
 	Bump kv.Revision
-	// If Now is not zero, Bump is ignored, and the first revision of the new cluster is the number of microseconds from 1970 to Now.
-	// This revision is higher than all revisions of a cluster that was restored earlier, if that cluster had less than one million
-	// revisions per second on average. It is below 2^53, and so exact in a JSON number, until the year 2255. All members of one
-	// cluster need the same value.
+	// Now, if not zero, makes the new cluster start at the revision Now.UnixMicro(), and the field Bump is ignored. All members need
+	// the same value.
+	//
+	// This revision is higher than all revisions of earlier restored clusters, unless they averaged a million revisions per second. It
+	// stays below 2^53 until the year 2255, so a JSON number holds it exactly.
 	Now time.Time
 }
 
@@ -87,16 +88,17 @@ func Restore(dir string, backup io.Reader, p Plan) (Restored, error) {
 	return RestoreState(dir, func() (*State, error) { return Load(backup) }, p)
 }
 
-// RestoreState is like [Restore] for the state that load returns. It calls load after it has checked dir,
-// and closes the state.
+// RestoreState is like [Restore], but gets the state from a callback. The callback runs only after dir has been checked. RestoreState
+// closes the state.
 func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, error) {
 	done, err := restoreState(vfs.OS(), dir, load, p)
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner makes the owner of dir the owner of all files in dir, so that the member can use files that root has created. If the
-// argument aside is not empty, it names a second directory whose files get this owner too. If the argument err is not nil, copyDirOwner
-// still changes the owners, but returns err instead of its own error.
+// copyDirOwner gives all files in dir the same owner as dir, so that the member can use files that root has created. The files in the
+// optional second directory get this owner too.
+//
+// It also does this if err, the caller's earlier error, is not nil. It then returns err instead of its own error.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {

@@ -76,8 +76,8 @@ type salvage struct {
 	done Salvaged
 }
 
-// run recovers the state from the readable files of the data directory. If replace is true, it then replaces the directory's content by the
-// data of a new cluster that has this state.
+// run recovers the state from the readable files of the data directory. If replace is true, it also creates a new cluster from that
+// state. The new cluster's data replaces the content of the directory.
 func (s *salvage) run(replace bool) (_ Salvaged, err error) {
 	defer func() {
 		if err != nil {
@@ -182,7 +182,8 @@ func (s *salvage) replace() (err error) {
 	if err != nil {
 		return err
 	}
-	// Record the recovery even if the recovered state has no other members, because the lost log entries may have added members.
+	// Record the recovery even if the recovered data lists no other members. The list can be incomplete, because log entries that added
+	// members may be lost.
 	next := memberfile.Recovery{ID: randomID(), Member: uint64(s.done.Plan.Members[0].ID), OldCluster: uint64(s.m.Cluster())}
 	for _, other := range s.done.Others {
 		next.Addrs = append(next.Addrs, other.PeerAddrs...)

@@ -8,9 +8,11 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// FindStray finds existing data directories that a new member would probably ignore by mistake. The argument own is the data directory of
-// that member. FindStray returns each data directory that contains this directory. It also returns each restored data directory in which no
-// member has started yet. It searches base and two levels of its subdirectories, and skips unreadable directories.
+// FindStray helps to detect that a new member was given the wrong data directory (the second argument). It returns existing data
+// directories that the user probably meant. Such a directory either contains the given one, or holds a restored backup that no member
+// has used yet.
+//
+// FindStray searches base and two levels below it, and skips unreadable directories.
 func FindStray(base, own string) []FoundMember {
 	return findStray(vfs.OS(), filepath.Clean(base), filepath.Clean(own), 2)
 }

@@ -62,7 +62,7 @@ func (p manualPage) title() string {
 	return strings.TrimPrefix(firstLine, "# ")
 }
 
-// isListed reports whether the list of pages contains p. The other pages can still be printed.
+// isListed reports whether p appears in the manual's list of pages. A user can still print an unlisted page.
 func (p manualPage) isListed() bool {
 	if p.title() == "This page has moved" || path.Base(p.name) == "README" {
 		return false
@@ -82,7 +82,8 @@ func readPages(files fs.FS) (pages []manualPage, err error) {
 	return pages, err
 }
 
-// listPages prints the names and titles, in the order in which a new user reads the parts of the manual.
+// listPages prints the names and titles of the manual pages. The introductory pages come first, then the guides, and then the
+// reference.
 func listPages(out io.Writer, pages []manualPage) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, part := range []string{"start", "guides", "reference"} {

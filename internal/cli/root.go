@@ -69,8 +69,8 @@ func newRootFor(args []string, std cmdutil.Streams) *cobra.Command {
 	return root
 }
 
-// addCommands adds the top-level commands to root, in the groups of the help. It stops after the command
-// that the first argument names, because the construction of all commands takes a quarter of the start time.
+// addCommands adds the top-level commands to root, grouped for the help text. It stops as soon as it has added the command named
+// args[0]. Building all commands would take a quarter of the startup time.
 func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 	type constructors = []func(cmdutil.Streams) *cobra.Command
 	for _, group := range []struct {

@@ -129,8 +129,9 @@ func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 	return similar[:min(len(similar), maxSuggestions)]
 }
 
-// similarCommands returns suggestions for an unknown command name. They are the subcommands of cmd
-// with this synonym or else with a similar name, and the commands one level deeper with exactly this name.
+// similarCommands suggests commands after the user has typed an unknown subcommand of cmd. If some subcommands have the typed name in
+// SuggestFor, only these are suggested. Otherwise it suggests subcommands with a similar name, and sub-subcommands with exactly that
+// name.
 func similarCommands(cmd *cobra.Command, name string) (similar []string) {
 	hasSynonym := func(sub *cobra.Command) bool { return slices.Contains(sub.SuggestFor, name) }
 	isSynonym := slices.ContainsFunc(cmd.Commands(), hasSynonym)

@@ -19,8 +19,8 @@ var errRecordTooLarge = errors.New("a revision is larger than its share of the j
 type builder struct {
 	j    *Journal
 	file vfs.File
-	// written describes the blocks that are already in the file. Its embedded extent is not maintained; the method snapshot computes
-	// it.
+	// The field "written" describes the blocks that are already in the file. written.extent can be outdated; use [builder.snapshot] to
+	// get its current value.
 	written segment
 	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with errRecordTooLarge.
 	maxSize int64
@@ -73,7 +73,7 @@ func (b *builder) startBlock(prev machine.Mark) {
 	b.headWritten = false
 }
 
-// last returns the number, the revision and the times of the last complete record.
+// last returns the sequence number, the revision and the timestamps of the last complete journal record in the segment.
 func (b *builder) last() machine.Mark { return b.header.last }
 
 // full reports whether the next record must start another segment.
@@ -83,7 +83,7 @@ func (b *builder) full(size int64) bool {
 	return w.size >= size || len(w.headers) >= maxBlocks || indexFull
 }
 
-// has reports whether the complete records of b include the record seq.
+// has reports whether b contains the whole record with the sequence number seq.
 func (b *builder) has(seq uint64) bool { return b.prev().Seq < seq && seq <= b.last().Seq }
 
 // blockFull reports whether the block that is being built in memory is large enough to be written to the file.
@@ -177,7 +177,7 @@ func (b *builder) dropRecord() {
 	}
 }
 
-// closeRecord ends the list of changes of a record that will remain incomplete. Readers ignore that record.
+// closeRecord abandons a partly written journal record by writing its end marker early. Readers ignore such a record.
 func (b *builder) closeRecord() {
 	if b.headWritten && b.changes < b.total {
 		b.records = append(b.records, endOfChanges)
@@ -216,8 +216,8 @@ func (b *builder) endRecord(large [][]byte) {
 	}
 }
 
-// writeBlock writes the current block to the file, if the block has records. large contains big values that were not copied into
-// b.values; they are written directly after b.values.
+// writeBlock writes the current block to the file, unless the block is empty. The argument contains large values that were not copied
+// into the buffer b.values. They are written directly after that buffer.
 func (b *builder) writeBlock(large [][]byte) {
 	if b.err != nil || len(b.records) == 0 {
 		return
@@ -245,7 +245,7 @@ func (b *builder) writeBlock(large [][]byte) {
 	b.startBlock(h.last)
 }
 
-// sync writes the open block and makes the file durable.
+// sync writes the buffered records to the segment file, and syncs the file to disk.
 func (b *builder) sync() {
 	b.writeBlock(nil)
 	if b.unsynced {

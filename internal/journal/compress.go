@@ -23,14 +23,16 @@ const (
 // deflaters and inflaters are pools of flate writers and readers. They are reused because each needs up to 1 MiB of memory.
 var deflaters, inflaters sync.Pool
 
-// compressor compresses either the records or the values of successive blocks. A builder has one compressor for each of the two.
+// compressor compresses journal blocks. Each block has two parts: the records, and the values of their keys. A [builder] uses a
+// separate compressor for each part.
 type compressor struct {
 	out  bytes.Buffer
 	skip int // number of the next parts that stay uncompressed
 }
 
-// pack compresses the concatenation of pieces, which is the records or the values of one block, if that is worthwhile. It returns the
-// byte slices to write, which are valid until the next call, and their sizes and checksum for the block header.
+// pack prepares one part of a journal block for writing: either its records or its values. It compresses the given slices as a whole,
+// if that is worthwhile. The first result is the data to write, valid until the next call. The second has the sizes and the checksum
+// for the block header.
 func (c *compressor) pack(pieces [][]byte, skipCompression bool) ([][]byte, part) {
 	size := 0
 	for _, piece := range pieces {

@@ -14,9 +14,8 @@ import (
 )
 
 const (
-	// disablesName is the name of the file that lists, oldest first, each command that has disabled and thereby deleted the history.
-	// The list is separate from the segment files, and members do not copy it from each other. A member therefore lists only the
-	// commands that it has applied itself.
+	// disablesName is the name of a file that lists when the change history was turned off, oldest first. Turning the history off
+	// deletes it. Members do not copy this file from each other, so it shows only the commands that this member has applied.
 	disablesName = "disabled.json"
 	maxDisables  = 1000
 )
@@ -31,8 +30,8 @@ func (j *Journal) loadDisables() {
 	}
 }
 
-// addDisable logs that a command has disabled and deleted the history, and adds the command to the file disablesName. It does nothing
-// if the command is already listed, as it can be during a replay of the Raft log.
+// addDisable records who has disabled the history, and thereby deleted it. It logs a warning, and saves d in a file (disablesName). It
+// does nothing if d is already saved, which can happen during a replay of the Raft log.
 func (j *Journal) addDisable(d machine.Disable) {
 	if slices.Contains(j.disables, d) {
 		return

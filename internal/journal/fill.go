@@ -26,7 +26,7 @@ const ChunkBytes = 512 << 10
 // maxListed is the maximum number of files in a [Listing].
 const maxListed = 256
 
-// ListRequest selects the records from After+1 to Last. Members send it as JSON.
+// ListRequest asks another member about the journal records with the sequence numbers After+1 to Last. It is sent as JSON.
 type ListRequest struct {
 	ID     uint64         `json:"id,string"`
 	Series machine.Series `json:"series"`
@@ -109,8 +109,9 @@ func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	return copied
 }
 
-// Missing returns the ranges of records that [Journal.Fill] still has to copy for the history id. It omits the records that belong to
-// [kv.SeriesBusy].
+// Missing returns the ranges of records that this journal lacks, and that [Journal.Fill] must copy from other members. Gaps in the
+// records of frequent, automatic writes ([kv.SeriesBusy]) are ignored. Missing fails if id is not the journal's current
+// [machine.History.ID].
 func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 	s, err := j.snapshot()
 	if err != nil {
@@ -127,7 +128,7 @@ func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 	return missing, nil
 }
 
-// Intersect returns the records that both a and b select.
+// Intersect returns the ranges of journal records that are in both a and b.
 func Intersect(a, b []ListRequest) (both []ListRequest) {
 	for _, x := range a {
 		for _, y := range b {
@@ -141,15 +142,15 @@ func Intersect(a, b []ListRequest) (both []ListRequest) {
 	return both
 }
 
-// fillGap copies missing records of the gap g from one file of one peer. It marks the gap as expired instead if one peer reports that
-// the records have expired, and all peers confirm that they have none of them.
+// fillGap tries to copy the missing records in g from a peer. It copies at most one file per call. If no peer has the records, and at
+// least one says that they have expired, it marks the gap as expired.
 func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers []Peer) (copied bool) {
 	expiredOnPeer := false
 	mayExist := false // a peer has some of the records, or its answer is unusable
 	for _, p := range peers {
 		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
-		// If the peer has not completed some purges yet, this member must remove their values while it copies. Skip the peer if this
-		// member no longer knows the key ranges of all these purges.
+		// The peer may not have finished all purges, so this member must omit the purged values while copying. Skip the peer if this
+		// member no longer knows which keys those purges covered.
 		_, purgesKnown := h.PurgesAfter(l.Purged)
 		if err != nil || !purgesKnown {
 			mayExist = true
@@ -188,8 +189,8 @@ func (j *Journal) hasRoomFor(size int64) bool {
 	return j.space.Budget-j.stats.Load().Bytes > 2*size // for the download and the segment
 }
 
-// markExpired records that the missing records of the gap g have expired on the other members, so that this member no longer tries
-// to copy them. It does so only if all older records of the same [machine.Series] have also expired on this member.
+// markExpired gives up on fetching the missing records in g, because they have expired on the other members. Records of one class
+// ([machine.Series]) must expire in order. So markExpired does nothing while older records of that class are still unexpired here.
 func (j *Journal) markExpired(id uint64, g gap) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -203,8 +204,8 @@ func (j *Journal) markExpired(id uint64, g gap) {
 	j.publishStats()
 }
 
-// copyFile downloads the segment file f from the peer p, and adds those of its records that are in the gap g. It returns the number of
-// added records. purged is the number of purges that the peer has completed.
+// copyFile fetches the records that this journal lacks (the gap g) from the segment file f of another member. It returns the number of
+// added records. The argument "purged" is the number of purge commands that the other member has completed.
 func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g gap) (records uint64, err error) {
 	series, id, _, ok := parseSegmentName(f.Name)
 	if !ok || series != g.series {

@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// AheadError means that the journal contains the record of a change whose entry is missing in the Raft log. A member applies only
-// entries that are committed and durable in its own log, so this error proves that the member has lost acknowledged entries.
+// AheadError means that the journal (the change history on disk) contains a change that the Raft log lacks. This proves that the member
+// has lost acknowledged log entries. A change reaches the journal only after its entry is committed and durable in the member's own
+// log.
 type AheadError struct {
 	// File is the path of the segment with the record.
 	File     string
@@ -30,8 +31,8 @@ func (e *AheadError) Error() string {
 // not detect lost entries within the last millisecond of the log, or lost entries of a history that started after the
 // snapshot. The journal removes their records later, when the state machine announces other records with the same numbers.
 func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
-	// Ignore files that cannot be read. They do not prove that the log has lost entries, and must not prevent the member from
-	// starting. Their records become a gap in the history.
+	// Ignore unreadable journal files, so that the member can still start. Such files are no evidence that the Raft log has lost
+	// entries. Their records become a gap in the history.
 	names, _ := fsys.ReadDir(dir)
 	j := &Journal{fs: fsys, dir: dir}
 	var newest *segment
@@ -54,9 +55,8 @@ func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
 	return &AheadError{File: j.path(newest.name), Revision: newest.last.Revision}
 }
 
-// contradicts reports whether the journal stores a record that has the same sequence number as m, but a different revision or time.
-// Such a record comes from entries that the Raft log has lost, or from a copy of the cluster. Queries must not return it, because an
-// undo would write its values to the store.
+// contradicts reports whether the journal record number m.Seq on disk differs from m in its revision or time. Such a record comes from
+// lost Raft entries, or from a copy of the cluster. Queries must not return it, or an undo could restore wrong values.
 func (j *Journal) contradicts(series machine.Series, m machine.Mark) bool {
 	stored, found := j.storedMark(series, m.Seq)
 	return found && stored != m
@@ -82,8 +82,8 @@ func (j *Journal) storedMark(series machine.Series, seq uint64) (machine.Mark, b
 	return s.marks[seq-s.marks[0].Seq], true
 }
 
-// readMarks finds the block in which the record seq ends, and returns the [machine.Mark] of each record in that block. After an error
-// it returns nil without a report, because queries and Verify report such errors.
+// readMarks reads the block that contains the end of record number seq. It returns the identifiers of all records in this block. On an
+// error, it silently returns nil, because queries and [Journal.Verify] report such errors.
 func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	i := slices.IndexFunc(segments, func(seg *segment) bool { return seg.endsRecord(seq) })
 	if i < 0 {
@@ -109,9 +109,8 @@ func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	return marks
 }
 
-// dropContradicted is called if stored records differ from those of the state machine. It removes the records of the series whose
-// sequence number is higher than the parameter kept. If the removal fails, the journal stops reading the segments of the series, and
-// treats their records as missing.
+// dropContradicted removes journal records that disagree with the state machine. It handles one category of records ([machine.Series]),
+// and removes those with a sequence number > kept. If that fails, it treats all segment files of this category as missing.
 func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
 	if err := j.dropAfter(series, kept); err != nil {
@@ -120,15 +119,15 @@ func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	}
 }
 
-// dropAfter removes the records of a series whose sequence number is higher than the parameter kept. The caller must hold mu.
+// dropAfter truncates one class of journal records: it removes the records after the given sequence number. The caller must hold mu.
 func (j *Journal) dropAfter(series machine.Series, kept uint64) error {
 	s := &j.series[series]
 	s.marks = nil
 	if s.active != nil && s.active.last().Seq > kept {
 		j.seal(series)
 	}
-	// Apply the unfinished purges while the segments are rewritten. A call of Purge that is already running does not examine the new
-	// files, so they must not contain purged values.
+	// While rewriting the segment files, also remove the values that are waiting to be purged. A call of Purge that is already running
+	// would miss the new files.
 	purges, _ := j.position.History.PurgesAfter(j.progress.Purged)
 	for _, seg := range s.segments {
 		if seg.last.Seq <= kept {

@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// gap contains the missing records from prev.Seq+1 to last.Seq.
+// gap is a range of missing journal records, with the sequence numbers prev.Seq+1 to last.Seq.
 type gap struct {
 	series     machine.Series
 	prev, last machine.Mark
@@ -18,14 +18,16 @@ type gap struct {
 
 func (g *gap) records() int64 { return int64(g.last.Seq - g.prev.Seq) }
 
-// gaps returns the ranges of missing records in a series, oldest first, up to the last record that the state machine has announced.
+// gaps returns the ranges of records that the state machine has produced but the journal lacks, oldest first. It examines only the
+// given series.
 func (j *Journal) gaps(series machine.Series) (gaps []gap) {
 	s := &j.series[series]
 	expired := j.progress.Expired[series]
 	end := j.position.Last[series]
 	covered := machine.Mark{Revision: j.position.History.Start} // the records up to this one are stored, or in a listed gap
 
-	// visit is called for each range of stored records, from prev.Seq+1 to last.Seq. It appends the gaps that precede this range.
+	// visit is called for each range of stored records, with the sequence numbers prev.Seq+1 to last.Seq. If records are missing before
+	// the range, visit adds them to the list of gaps.
 	visit := func(prev, last machine.Mark) {
 		if prev.Seq > end.Seq { // during a replay, the journal can be ahead of the state machine
 			prev = end
@@ -130,7 +132,7 @@ func (s *series) all(withTail bool) []*segment {
 	return s.segments
 }
 
-// Scope describes the keys that a query reads. It reports whether the query can read a key with the given prefix. A nil Scope means
+// Scope is a function that reports whether a query can read any key with the given prefix. A nil Scope means that the query can read
 // all keys.
 type Scope func(prefix string) bool
 
@@ -138,21 +140,22 @@ func rangeScope(key, end []byte) Scope {
 	return func(prefix string) bool { return kv.OverlapsPrefix(key, end, prefix) }
 }
 
-// affects reports whether the missing records of g can contain changes of keys in the scope. It ignores keys with [kv.ReservedPrefix].
+// affects reports whether the history records that are missing in the gap g may concern the keys that scope selects. Keys under
+// [kv.ReservedPrefix] are not considered.
 func (s *snapshot) affects(g *gap, scope Scope) bool {
 	if scope == nil || !g.series.OfQuotas() {
 		return true
 	}
-	// The journal records of the classes QuotaMain and QuotaBusy contain only keys that are under a quota. A gap in these records
-	// therefore matters only if the queried keys (scope) overlap the prefix of a quota that existed during the gap.
+	// This gap in the history affects only keys under a quota. It matters only if a quota covered some of the queried keys at that
+	// time.
 	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
 		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last
 		return duringGap && scope(p.Prefix)
 	})
 }
 
-// publicGaps returns the gaps that affect the keys in the scope as [kv.HistoryGap] values, newest first. It omits the gaps for which
-// keep returns false.
+// publicGaps returns the missing parts of the history in the form for clients, newest first. It includes a gap only if the gap affects
+// keys in the given scope, and keep(gap) is true.
 func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps []kv.HistoryGap) {
 	for i := range s.gaps {
 		g := s.gaps[i].public()
@@ -178,7 +181,8 @@ func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps
 	return gaps
 }
 
-// omission returns the reason why the values of a change are not available, or 0.
+// omission returns why the history cannot show the old and new value of a changed key, for example because they were purged. It returns
+// 0 if the values are available.
 func omission(purges []machine.Purge, rev kv.Revision, c *change) kv.Omission {
 	if c.omitted == kv.ValueExcluded {
 		return c.omitted

@@ -46,8 +46,8 @@ func (b *keyBound) less(other *keyBound) bool { return bytes.Compare(b[:], other
 
 // extent summarizes the records of a block or segment.
 type extent struct {
-	// prev is the record before the first one, and last is the last complete record. If no record ends in
-	// a block, they are equal.
+	// These fields identify two records. "prev" is the record just before this block or segment. "last" is the last record that ends
+	// inside the block or segment. If there is none, last == prev.
 	prev, last machine.Mark
 	// top is the highest revision in the block or segment. It is higher than last.Revision if the final record continues in the next
 	// block.
@@ -86,8 +86,8 @@ type part struct {
 // header describes a block.
 type header struct {
 	extent
-	// before is the number of key changes of this block's first record that are stored in earlier blocks. It is 0 unless that
-	// record has started in an earlier block.
+	// A record with many key changes can span several blocks. If this block continues such a record, the field "before" counts the
+	// record's changes in the earlier blocks. Otherwise it is 0.
 	before          uint32
 	records, values part
 	// offset is the position of the header in its file. It is not stored.
@@ -102,7 +102,7 @@ func (h *header) end() int64 {
 // open reports whether the last record of this block is incomplete, and continues in the next block of the file.
 func (h *header) open() bool { return h.top > h.last.Revision }
 
-// contains reports whether the block has a part of the record seq.
+// contains reports whether the block contains all or part of the record with the sequence number seq.
 func (h *header) contains(seq uint64) bool {
 	continuesAfterBlock := seq == h.last.Seq+1 && h.open()
 	return h.endsRecord(seq) || continuesAfterBlock
@@ -162,7 +162,7 @@ func parseHeader(data []byte, id uint64, offset int64) (h header, ok bool) {
 	return h, h.prev.Seq <= h.last.Seq && h.records.valid() && h.values.valid()
 }
 
-// valid reports whether a builder can have written a part with these sizes.
+// valid reports whether the stored size and the uncompressed size of p are consistent.
 func (p part) valid() bool {
 	if p.stored < p.size { // compressed
 		return p.size <= maxCompressed
@@ -170,5 +170,5 @@ func (p part) valid() bool {
 	return p.stored == p.size
 }
 
-// endsRecord reports whether the end of the record seq is in this block or segment.
+// endsRecord reports whether this block or segment contains the last part of the record with the sequence number seq.
 func (e *extent) endsRecord(seq uint64) bool { return e.prev.Seq < seq && seq <= e.last.Seq }

@@ -10,16 +10,17 @@ import (
 const (
 	indexBuckets = 64
 	blockBits    = 12
-	// If a segment has reached maxBlocks blocks or maxEntries index entries, the next record starts a new segment. If one large record
-	// takes the segment beyond 4,096 blocks or 4*maxEntries entries, the segment has no index.
+	// A segment is full when it has maxBlocks blocks or maxEntries index entries. Its last record can exceed these limits. A segment
+	// that thus grows beyond 4,096 blocks or 4*maxEntries entries gets no index.
 	maxBlocks  = 3500
 	maxEntries = 200_000
-	// directorySize is the size in bytes of the index's directory, which contains the end offset and the checksum of each bucket.
+	// directorySize is the size in bytes of the bucket table in a segment's hash index. For each bucket, the table contains its end
+	// offset and its checksum.
 	directorySize = 8 * indexBuckets
 )
 
-// index contains the encoded entries of each bucket. Entries are only appended, so a shallow copy of the struct is a consistent
-// snapshot.
+// index is a hash table that finds the blocks of a segment file that may contain a given key. Its buckets are append-only, so a shallow
+// copy of the struct is a consistent snapshot.
 type index struct {
 	buckets [indexBuckets][]byte
 	entries int
@@ -57,8 +58,8 @@ func (x *index) append(dst []byte) []byte {
 	return append(dst, directory...)
 }
 
-// findBlocks returns the numbers of the blocks that can contain a key. bucket is the key's bucket of the index, and high contains the
-// highest 20 bits of the key's hash; see hashKey.
+// findBlocks searches one bucket of the hash index, and returns the numbers of the blocks that may contain a key. The key is identified
+// by the highest 20 bits of its hash (high); see hashKey.
 func findBlocks(bucket []byte, high uint32) map[int]bool {
 	blocks := map[int]bool{}
 	for ; len(bucket) >= 4; bucket = bucket[4:] {

@@ -42,7 +42,8 @@ type Journal struct {
 	failed bool
 	// unusedRemoved is true if removeUnused has deleted the leftover files since the journal last loaded its segments from the disk.
 	unusedRemoved bool
-	// disables is the content of the file disablesName. Its elements are not modified.
+	// disables records when and by whom the history was disabled. It is the content of the file disabled.json. Its elements are
+	// immutable.
 	disables []machine.Disable
 	// reportReset is the cluster time at which Expire has last cleared lastReport, so that the same warning can be logged again.
 	reportReset kv.Time
@@ -57,15 +58,16 @@ type Journal struct {
 type series struct {
 	// segments is sorted and has no overlaps. Queries share the slice, so it is replaced instead of modified.
 	segments []*segment
-	// active is the builder of the segment that receives new records, or nil. During a replay of the Raft log, its records can be
-	// older than those of other segments.
+	// The field "active" writes the segment file that receives new records, or is nil. While the Raft log is replayed, this segment can
+	// contain older records than the finished segments.
 	active *builder
-	// marks caches the [machine.Mark] of each record in the block that storedMark has read last.
+	// marks is a cache for the method storedMark. It contains the sequence numbers, revisions and times of the records in the most
+	// recently read block.
 	marks []machine.Mark
 }
 
-// New returns the journal in dir. It reads the files when it first receives events or a query. By then, the state machine that writes
-// to feed must have been restored from its snapshot.
+// New returns the journal in dir. Its files are loaded later, when the first change or query arrives. The caller must restore the state
+// machine from its snapshot before then.
 func New(fsys vfs.FS, dir string, feed *machine.Feed, log *slog.Logger) *Journal {
 	j := &Journal{fs: fsys, dir: dir, feed: feed, log: log, space: Unlimited}
 	j.stats.Store(new(kv.JournalStats))
@@ -105,7 +107,7 @@ func withSegments(list []*segment, added ...*segment) []*segment {
 	return list
 }
 
-// has reports whether the series contains the record seq.
+// has reports whether s contains the journal record with the given sequence number.
 func (s *series) has(seq uint64) bool {
 	if s.active != nil && s.active.has(seq) {
 		return true

@@ -41,8 +41,8 @@ func parseSegmentName(name string) (series machine.Series, id, number uint64, ok
 	return 0, 0, 0, false
 }
 
-// load reads from the disk the segment files that belong to the given [machine.History.ID]. They replace the segments that the
-// journal has in memory.
+// load rebuilds the journal's list of segments from the files on disk. It uses only files with the given history ID; see
+// [machine.History.ID].
 func (j *Journal) load(id uint64) {
 	for s := range j.series {
 		j.seal(machine.Series(s))
@@ -76,8 +76,8 @@ func (j *Journal) load(id uint64) {
 	}
 }
 
-// adopt adds the segments that load has found on disk to a series. Two segments can contain the same records if a crash has
-// interrupted a rewrite. adopt then keeps the original segment, and deletes the copy.
+// adopt registers the segment files that were found on disk for one class of journal records. A crash during the rewrite of a segment
+// can leave two files with the same records. adopt keeps the original and deletes the copy.
 func (j *Journal) adopt(series machine.Series, list []*segment) {
 	slices.SortFunc(list, func(a, b *segment) int {
 		return cmp.Or(cmp.Compare(a.prev.Seq, b.prev.Seq), cmp.Compare(b.last.Seq, a.last.Seq), cmp.Compare(a.name, b.name))
@@ -100,8 +100,8 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 		if err == nil {
 			continue
 		}
-		// The segment cannot be continued, for example because a power failure has left holes in the unsynced file. Copy its readable
-		// records to new files. The replay of the Raft log adds the missing ones.
+		// Appending to this segment file is not possible, for example because a power failure has left holes in it. Copy its readable
+		// records to new files. Replaying the Raft log recreates the lost records.
 		parts, err := j.rewrite(seg, 0, math.MaxUint64, nil)
 		if err != nil {
 			j.report("cannot repair a file of the journal", err)
@@ -170,8 +170,8 @@ func (r *reader) scanHeaders() (headers []header, err error) {
 		}
 		h, ok := parseHeader(data, r.id, offset)
 		complete := ok && h.end() <= r.size
-		// A damaged footer can still contain valid copies of the block headers, which must not be taken for further blocks. They fail
-		// this check of the order, because they describe records that the scan has already passed.
+		// The file's footer contains copies of the block headers, and this scan can run into a damaged footer. To skip such copies,
+		// accept a block only if its records come after those of the previous block.
 		inOrder := headers == nil || h.after(&headers[len(headers)-1])
 		if complete && inOrder {
 			headers = append(headers, h)
@@ -198,8 +198,8 @@ func (h *header) after(p *header) bool {
 	return h.prev.Seq >= p.last.Seq && startsLater
 }
 
-// fitsNeighbours reports whether block i continues the previous block. The first block must start with a new record, and
-// the last block must end with a complete one.
+// fitsNeighbours reports whether block i of a journal file is the successor of block i-1. A record can span blocks. But the first block
+// must not start inside a record, and the last block must not end inside one.
 func fitsNeighbours(headers []header, i int) bool {
 	h := &headers[i]
 	if i == len(headers)-1 && h.open() {

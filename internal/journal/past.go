@@ -12,16 +12,16 @@ import (
 
 // pastKey is what is known about a key at the revision of a [kv.PastRange].
 type pastKey struct {
-	// state is the version that the key had before its first known change after the requested revision. If there is no such change, it
-	// is the version that the store has in memory.
+	// state is the version that the key had at the requested revision, as far as known. If the key has changed since then, the journal
+	// provides this old version. Otherwise, it is the version in the in-memory store.
 	state version
 	// changed is the revision of the key's first known change after the requested revision, or 0 if there is none.
 	changed kv.Revision
 	omitted kv.Omission
-	// mayBeBusy is true if the journal may file changes of this key under [machine.Busy], the class of frequent changes such as
-	// heartbeats and locks. It is derived from the key's first known change after the requested revision.
+	// mayBeBusy is true if the key looks like one that changes often, such as a heartbeat or a lock. This is a guess, based on the
+	// key's next known change. It matters because the journal stores the changes of such keys separately; see [machine.Busy].
 	mayBeBusy bool
-	// segment and block are the location of the value of state in the journal. They are set only if changed is not 0.
+	// segment and block say where the journal stores the value of this key version. They are set only if the field "changed" is not 0.
 	segment *segment
 	block   int
 }
@@ -89,8 +89,8 @@ func (p *pastRange) collect(ctx context.Context) error {
 	return p.fillPage(p.prune(limit))
 }
 
-// mayHideChanges reports whether the records that are missing in the gap g can contain key changes that RangeAt must undo. RangeAt
-// undoes the changes after the requested revision, up to the revision p.base.
+// mayHideChanges reports whether the missing history records in g are needed for this read. The read starts with the keys at the
+// revision p.base, and undoes each change back to p.Revision.
 func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
 		return false
@@ -165,8 +165,8 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	switch {
 	case k.state.Version == 0:
-		// According to the journal, the key was created after the requested revision. But it may have existed at that revision too, if
-		// its deletion is in a gap of the journal.
+		// The journal shows that the key was created after the requested revision. But an earlier key with this name may have existed
+		// at that revision. Its deletion could be hidden in a gap of the journal.
 		for _, g := range p.result.Gaps {
 			mayContainKey := g.Series != kv.SeriesBusy || k.mayBeBusy
 			if g.From < k.changed && mayContainKey {
@@ -184,9 +184,9 @@ func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	return k.omitted
 }
 
-// maybeSkipped reports whether the requested revision may be in a range of revisions that a recovery, a restore or an import has
-// skipped. At such a revision, a key can have had a value that this cluster has never seen. It also returns true for revisions before
-// the start of the history.
+// maybeSkipped reports whether the requested revision may never have existed in this cluster. The values at such a revision are
+// unknown. Revision numbers are skipped by a recovery, a restore or an import. The result is also true for revisions from before the
+// history began.
 func (p *pastRange) maybeSkipped() bool {
 	return slices.ContainsFunc(p.result.Gaps, func(g kv.HistoryGap) bool { return g.Series == 0 && g.From <= p.Revision })
 }

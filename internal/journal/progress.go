@@ -16,12 +16,13 @@ type progress struct {
 	ID uint64 `json:"id,string"`
 	// Purged is the number of purge commands that this member has completed, by removing the purged values from all segments.
 	Purged uint64 `json:"purged"`
-	// Expired identifies, for each series, the newest record that was deleted because of the limits for age and size.
+	// Expired identifies the newest record that was deleted because of the age or size limit. It has one element per class of records
+	// ([machine.Series]).
 	Expired machine.Marks `json:"expired"`
 }
 
-// loadProgress reads the file that says which purges are complete and which records have expired. It returns an empty progress if
-// the file is missing or invalid, or belongs to a [machine.History.ID] other than id.
+// loadProgress reads the journal's state file, which says how many purges are complete and which records have expired. The result is
+// empty if the file is missing, is invalid, or has a different history ID.
 func (j *Journal) loadProgress(id uint64) progress {
 	var p progress
 	f, err := j.fs.OpenFile(j.path(stateName), os.O_RDONLY)

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Purged returns the number of purge commands that this member has completed in the files of the history with the given ID.
+// Purged returns how many purge commands this member has completed in its journal files. It returns 0 if id is not the
+// [machine.History.ID] of these files.
 func (j *Journal) Purged(id uint64) uint64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -50,8 +51,9 @@ func (j *Journal) Purge(ctx context.Context) {
 	}
 }
 
-// finishPurge records that the purges of h are complete. It first removes temporary files, which can contain purged values,
-// and makes all removals durable. Otherwise, a power failure could bring back a file that no later purge would examine.
+// finishPurge records that all purged values are erased from the journal's files. It first deletes temporary files, which can contain
+// such values, and syncs the directory. Without the sync, a deleted file could reappear after a power failure, and its values would
+// never be erased.
 func (j *Journal) finishPurge(h *machine.History) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -68,8 +70,8 @@ func (j *Journal) finishPurge(h *machine.History) error {
 	return j.saveProgress()
 }
 
-// purge rewrites each segment that still contains purged values, without these values. done is the number of purge commands that are
-// already complete; purge executes the later ones.
+// purge removes purged values from the disk by rewriting the segment files that contain them. The last argument is the number of purge
+// commands to skip, because they are already complete.
 func (s *snapshot) purge(ctx context.Context, done uint64) error {
 	j := s.j
 	purges, complete := s.History.PurgesAfter(done)
@@ -77,8 +79,8 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 		if seg.series == machine.Admin {
 			continue
 		}
-		// The state machine retains the key ranges of only the most recent purge commands. If the range of an unfinished purge is no
-		// longer known, delete every segment that is old enough to contain values that this purge must remove.
+		// The state machine keeps only the latest purge requests. If it has dropped one that this journal has not completed, the keys
+		// to purge are unknown. To be safe, delete each segment file that starts before the revision of that request.
 		discard := !complete && seg.prev.Revision < s.History.Forgotten
 		found, err := s.hasValues(ctx, seg, purges)
 		if err != nil {
@@ -125,8 +127,8 @@ func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine
 			}
 		}
 		scan.close()
-		// A segment can end with the start of a record that was never completed. The scan skips that record, although it may contain
-		// values that must be purged. Set found for such a segment too, so that it is rewritten without the incomplete record.
+		// The scan skips an incomplete record at the end of a segment, but that record can also contain values to purge. Report such a
+		// segment too. It is then rewritten without the incomplete record.
 		found = found || seg.top > seg.last.Revision
 	}
 	return found, err

@@ -21,10 +21,11 @@ const pageBlocks = 2048
 // members.
 type cursor struct {
 	revision kv.Revision
-	// admin is the sequence number of an administrative record (series Admin). It is 0 if the cursor points to the record with the key
-	// changes of the revision.
+	// admin is the sequence number of the administrative history record at which the page starts. It is 0 if the page starts at a
+	// record of key changes.
 	admin uint64
-	// position is the index, within the record, of the first change that the page contains.
+	// position is the index of the first key change to return from the history record. One record can have more changes than fit into
+	// one page of results.
 	position int
 }
 
@@ -62,8 +63,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed is set only if the caller queries its own changes. If an earlier user or token had the same name as the caller,
-	// nameFreed is the last journal record at which that was the case. This record and older ones do not count as the caller's.
+	// nameFreed matters if the caller's name once belonged to another user or token. It marks the last journal record from that time. A
+	// query for the caller's own changes returns only later records.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage
@@ -112,7 +113,8 @@ func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (k
 	})
 }
 
-// filterFor returns the filter for the page of q that begins at start.
+// filterFor returns the filter that selects the journal records for the query q. The cursor says where the requested page of results
+// begins.
 func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 	f := newFilter(q.Key, q.End)
 	f.minRevision = q.MinRevision
@@ -129,8 +131,8 @@ func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 	return f
 }
 
-// seriesFor returns the series that q reads. The series of administrative changes is included only in an audit query, or if q selects
-// the caller's own records and explicitly requests this series.
+// seriesFor returns the kinds of history records that q reads. Records of administrative changes, such as a new user, normally require
+// q.Audit. Without it, a caller gets only its own administrative changes, and only on explicit request.
 func seriesFor(q *kv.HistoryQuery) kv.Series {
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
 	requestsOwnAdmin := q.Own && q.Series&kv.SeriesAdmin != 0
@@ -142,8 +144,8 @@ func seriesFor(q *kv.HistoryQuery) kv.Series {
 	return series
 }
 
-// reached reports whether the missing records of the gap g could have been on the current page of results. end is the revision at
-// which the page ends.
+// reached reports whether the missing history records in g could belong to the current page of query results. The second argument is
+// the revision at which this page ends.
 func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	f := q.filter
 	from := max(g.From, end)
@@ -165,8 +167,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	if f.revisions == nil || g.Series == kv.SeriesAdmin {
 		return true
 	}
-	// All changes of one revision are in the same record. If the page contains the record of a requested revision, that revision is
-	// therefore not missing, even if it is within the range of the gap.
+	// The query asks for specific revisions. Report the gap in the history only if it covers one that was not found. A revision cannot
+	// be partly missing, because one record holds all its changes.
 	found := map[kv.Revision]bool{}
 	for i := range q.page.Records {
 		if r := &q.page.Records[i]; r.Admin == nil {
@@ -199,8 +201,8 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 		at := cursorOf(s.record)
 		order := at.compare(start)
 		if order <= 0 && q.filter.hasRecord(&s.record.Mark) {
-			// Do not end the page because of pageBlocks while the scan is still at the start cursor. Otherwise the next page would
-			// have the same cursor, and the query would never advance.
+			// End the page after pageBlocks blocks, but only if the scan has moved past its starting point. Otherwise the next page
+			// would start at the same place, and the query would never advance.
 			readTooMuch := blocks > pageBlocks && order < 0
 			if len(q.page.Records) >= pageLimit(q.Limit) || q.pageFull() || readTooMuch {
 				return at, nil
@@ -240,8 +242,8 @@ func (q *query) pageFull() bool {
 	return q.changes >= kv.MaxHistoryLimit || q.memory.payload >= kv.HistoryPageBytes
 }
 
-// add adds the current record of the scanner s to the page of results, if the record matches the query. If the page becomes full in the
-// middle of the record, add returns the position of the record's first change that did not fit.
+// add appends the scanner's current record to the result page, if it matches the query. A record can contain many key changes. If not
+// all of them fit, add returns the index of the first omitted change.
 func (q *query) add(s *scanner, from int) (next int, err error) {
 	r := s.record
 	filtersAuthors := q.Author != "" || q.Own
@@ -376,8 +378,8 @@ type reservation struct {
 	reserved int64                   // argument of the last call of reserve
 }
 
-// add accounts for the memory of one result item with payload bytes of data. It does not call r.reserve for every item, but only after
-// the total has grown by more than 16 KiB and more than one eighth since the last call.
+// add accounts for the memory of one item in a query result. The argument is the item's data size in bytes. Memory is reserved in steps
+// of at least 16 KiB, not for each item.
 func (r *reservation) add(payload int) error {
 	const perItem, step = 256, 16 << 10
 	r.payload += int64(payload)

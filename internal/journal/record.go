@@ -44,8 +44,8 @@ type change struct {
 	omitted   kv.Omission
 }
 
-// version is the state of a key before or after a change. Decoding does not set Value. The fields at and size are the
-// position of the value among the values of the block.
+// version is the state of a key before or after a change. Decoding leaves Value empty, because a block stores all values in a separate
+// section. The fields "at" and "size" are the value's offset and length in that section.
 type version struct {
 	kv.KeyValue
 	at, size int
@@ -95,7 +95,8 @@ func appendChange(dst []byte, rev kv.Revision, key []byte, prev, now *kv.KeyValu
 type decoder struct {
 	data   []byte
 	failed bool
-	// values is the offset of the next value within the values of the block. limit is the total size of these values.
+	// A block stores the values of its keys in a separate area. The field values is the read offset in that area, and limit is the
+	// area's size in bytes.
 	values, limit int
 }
 
@@ -191,7 +192,8 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	if d.failed || len(b.records) == 0 {
 		return false
 	}
-	// Check the decoded records against the block header. Its field h.last identifies the last record that ends in this block.
+	// Check that the block header (h.last) names the last complete record. Normally that is e, the final record. If e continues in the
+	// next block, it is the record before e.
 	if h.open() {
 		return e.Prev == h.last
 	}

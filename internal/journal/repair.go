@@ -58,7 +58,7 @@ func (j *Journal) Verify() {
 	}
 }
 
-// verify compares the checksums of the blocks and of the index of a segment.
+// verify reads a segment file, and verifies the checksums of its blocks and its index.
 func (j *Journal) verify(s *segment) error {
 	r, err := j.openReader(s)
 	if err != nil {

@@ -13,9 +13,10 @@ import (
 // expire, so a record can exceed the maximum age by this time.
 const ageSteps = 16
 
-// Expire removes the records that exceed the maximum age or size at the cluster time now. It also removes the files that belong to
-// another [machine.History.ID]. It must not be called during a replay of the Raft log, because the state machine can then have
-// outdated limits. It returns false if the recording of history is disabled and no files remain.
+// Expire deletes records that exceed the journal's age or size limit. The argument is the cluster time. It also deletes leftover files
+// whose [machine.History.ID] is not the current one. It returns false if history is disabled and no files remain.
+//
+// Do not call it during a replay of the Raft log, when the limits may be outdated.
 func (j *Journal) Expire(now kv.Time) (again bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -49,7 +50,7 @@ func (j *Journal) Expire(now kv.Time) (again bool) {
 	return true
 }
 
-// expireSeries removes the oldest segments of a series until the others are within the limits for age and size.
+// expireSeries enforces the age and size limits for one class of journal records. It removes the oldest segments first.
 func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 	s := &j.series[series]
 	maxAge := j.position.History.MaxAge
@@ -76,7 +77,8 @@ func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 			*expired = oldest.last
 		}
 	}
-	// Ranges of missing records expire too, like stored records. [Journal.Fill] then no longer tries to copy them from other members.
+	// Ranges of missing records (gaps) expire after maxAge, like stored records. [Journal.Fill] then stops trying to copy the missing
+	// records from other members.
 	for _, g := range j.gaps(series) {
 		if now.Sub(g.last.Time) > maxAge && g.last.Seq > expired.Seq {
 			*expired = g.last
@@ -84,8 +86,8 @@ func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 	}
 }
 
-// removeUnused removes the segment files that belong to another history ID, and leftover temporary files. The caller must hold
-// j.rewriting and j.mu.
+// removeUnused deletes leftover temporary files, and the segment files of a discarded history. Such segments do not have the journal's
+// current ID in their name. The caller must hold j.rewriting and j.mu.
 func (j *Journal) removeUnused() error {
 	names, err := j.fs.ReadDir(j.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -104,10 +106,11 @@ func (j *Journal) removeUnused() error {
 	return nil
 }
 
-// Shrink removes the oldest segments until the journal has at most size bytes, and reports whether it has reached that size. The
-// argument which selects the series that may lose segments. The series for keys under a quota always lose their segments first,
-// because they must not displace other records. The removed records count as missing, so that [Journal.Fill] copies them from other
-// members when the disk has space again.
+// Shrink deletes old segment files until the journal has at most size bytes, and reports whether it has succeeded. It first deletes
+// records of keys that have a quota, because these must not displace other records. It then deletes only the kinds of records that the
+// second argument selects.
+//
+// When there is space again, [Journal.Fill] copies the records back from other members.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -137,7 +140,8 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	}
 }
 
-// nextToShrink returns the series from which Shrink removes a segment next, or nil if there is none.
+// nextToShrink chooses the class of records from which Shrink deletes the next segment file. Records of keys with a quota go first,
+// then the oldest records. It returns nil if there is nothing to delete.
 func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
 	for _, series := range []machine.Series{machine.QuotaBusy, machine.QuotaMain} {
 		if s := &j.series[series]; s.bytes() > 0 {
@@ -164,8 +168,8 @@ func (s *series) oldestTime() kv.Time {
 	return s.active.last().Time
 }
 
-// DropUnapplied removes the stored records that are newer than the last change that the state machine has applied. A recovery calls it
-// after it has replayed a Raft log that may have lost entries, because new records will reuse the sequence numbers of these records.
+// DropUnapplied removes the journal records of changes that the state machine has not applied. A recovery calls it after replaying a
+// Raft log that may have lost entries. The records of lost entries must go, because new records will reuse their sequence numbers.
 func (j *Journal) DropUnapplied() error {
 	j.rewriting.Lock()
 	defer j.rewriting.Unlock()

@@ -7,9 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
-// rewrite copies the records of the segment s with sequence numbers in the range (after, last] to new files. It omits the values that
-// the given purges remove, and skips damaged blocks. It returns several segments if it has skipped damage, because each segment must
-// contain consecutive records.
+// rewrite copies records from the segment s to new segment files. It selects the sequence numbers in (after, last], and omits purged
+// values. It skips damaged blocks. After such a block it starts another segment, because a segment must not have gaps.
 func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge) ([]*segment, error) {
 	r, err := j.openReader(s)
 	if err != nil {
@@ -80,7 +79,7 @@ func (c *copier) continuesWith(r *record) bool {
 	return c.out.last() == r.Prev && changesOfOpenRecord == r.before
 }
 
-// add copies a record, or the part of it that the block b contains.
+// add copies the journal record r to the output file. If r spans several blocks, add copies only the part in the block b.
 func (c *copier) add(b *block, r *record) (err error) {
 	if c.out != nil && !c.continuesWith(r) {
 		if err := c.endRun(); err != nil {
@@ -127,7 +126,8 @@ func (c *copier) endRun() error {
 	return err
 }
 
-// find returns the segment with a name, or nil. If it is active, find seals it. The caller must hold j.mu.
+// find returns the segment with the given name, or nil. If the segment is still being written, find first seals it against further
+// writes. The caller must hold j.mu.
 func (j *Journal) find(name string) *segment {
 	for series := range machine.SeriesCount {
 		s := &j.series[series]
@@ -141,8 +141,8 @@ func (j *Journal) find(name string) *segment {
 	return nil
 }
 
-// replace replaces the segment old, which can be nil, by the new segment files in the list parts. It gives up if old is no longer in the
-// journal, or if the journal has meanwhile received some of the same records. It then deletes the new files and returns false.
+// replace removes the old segment, which may be nil, and adds the new segments to the journal. It returns false if the old segment is
+// already gone, or if a new one overlaps stored records. In that case, it deletes the files of the segments that it has not added.
 func (j *Journal) replace(old *segment, parts []*segment) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -167,7 +167,7 @@ func (j *Journal) replace(old *segment, parts []*segment) bool {
 	return true
 }
 
-// overlaps reports whether the series already has one of the records of other.
+// overlaps reports whether s already contains any record of the given segment.
 func (s *series) overlaps(other *segment) bool {
 	overlaps := func(prev, last machine.Mark) bool { return prev.Seq < other.last.Seq && other.prev.Seq < last.Seq }
 	if s.active != nil && overlaps(s.active.prev(), s.active.last()) {

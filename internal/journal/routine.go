@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// hide reports whether the query omits the key change c because it is routine; see [kv.HistoryQuery.HideRoutine]. If so, hide
-// increments q.page.Hidden. c belongs to the current record of s. Pass b, i, position and c as [scanner.changes] yields them.
+// hide reports whether to omit the change c from the query result because it is routine, such as taking a lock; see
+// [kv.HistoryQuery.HideRoutine]. It counts omitted changes in q.page.Hidden. The other arguments say where c is stored;
+// [scanner.changes] supplies them.
 func (q *query) hide(s *scanner, b *block, i, position int, c *change) (routine bool, err error) {
 	if !q.HideRoutine || q.author.Message != "" {
 		return false, nil
@@ -46,7 +47,8 @@ func (q *query) sameValue(s *scanner, b *block, c *change) (bool, error) {
 	return err == nil && bytes.Equal(b.value(&c.prev), b.value(&c.now)), err
 }
 
-// renews reports whether c is known to repeat the previous put of a temporary key, with the same value, lease and TTL.
+// renews reports whether the change c only refreshes a key that has a lease or TTL. The value, the lease and the TTL must equal those
+// of the previous put. If this is unknown, the result is false.
 func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 	prev, now := &c.prev, &c.now
 	at := &s.record.Mark
@@ -74,8 +76,8 @@ const (
 	maxTimes = 32_000
 )
 
-// timeOf returns the cluster time at which a revision was written. known is false if the journal lacks that revision.
-// The blocks that it reads are added to owner.blocksRead, so that they count towards the limit of the page.
+// timeOf returns the cluster time at which a revision was written, and false if the journal lacks that revision. It adds the file
+// blocks that it reads to owner.blocksRead, so that they count towards the query's work limit.
 func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, _ error) {
 	if t, ok := q.times[rev]; ok {
 		return t, true, nil

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// scanner reads the records of one series, newest first. It skips the blocks that its filter excludes, but
-// returns all records of the other blocks. It returns a record that spans several blocks once.
+// scanner reads the journal records of one [machine.Series], newest first. Its filter skips only whole blocks of a file, so it can also
+// return records that do not match. A record that spans several blocks is returned only once.
 type scanner struct {
 	ctx    context.Context
 	j      *Journal
@@ -127,8 +127,8 @@ func (s *scanner) nextSegment() (err error) {
 // errStop ends [scanner.changes] without an error.
 var errStop = errors.New("stop")
 
-// changes calls yield for each key change of the current record that the filter selects, in order. The parameter from is the position of
-// the first change to examine. yield receives the block b that contains the change, and the number i of that block.
+// changes calls yield, in order, for the key changes in the current record that match the filter. It skips the changes with an index
+// below "from". A record can span several blocks, so yield also receives the change's block b and block number i.
 func (s *scanner) changes(from int, yield func(b *block, i, position int, c *change) error) error {
 	table := s.reader.table
 	seq := s.record.Mark.Seq
@@ -166,9 +166,9 @@ func (s *scanner) changes(from int, yield func(b *block, i, position int, c *cha
 	return nil
 }
 
-// keyAt returns the key of one change of the current record, or nil if there is no such change. The parameter position is the index of
-// the change in the record. b is an already decoded block, and i is its number. The change must be in b, or in the block directly before
-// or after b.
+// keyAt returns the changed key at the given position in the current record, or nil if there is none.
+//
+// A record can span several blocks. keyAt searches only the block b and its two neighbors. i is the block number of b.
 func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 	table, seq := s.reader.table, s.record.Mark.Seq
 	r := &b.records[seq-table[i].prev.Seq-1]

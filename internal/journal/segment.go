@@ -26,7 +26,8 @@ const (
 	trailerSize  = 24
 )
 
-// segment describes a file with the records from prev.Seq+1 to last.Seq. It is immutable.
+// segment describes one journal file. The file holds the records with the sequence numbers prev.Seq+1 through last.Seq. A segment is
+// immutable.
 type segment struct {
 	extent
 	id     uint64 // of the history
@@ -34,13 +35,13 @@ type segment struct {
 	name   string
 	size   int64
 
-	// A sealed segment has its headers and its index in the footer of the file.
+	// When a segment is sealed (closed for writing), its block headers and its index are stored in a footer at the end of the file.
 	footer    int64 // position of the footer; 0 if the segment is not sealed
 	indexSize int64 // in bytes; 0 if there is no index
 	blocks    int
 
-	// A segment whose file has no footer yet keeps its block headers and its index in memory. index is nil if the segment has no
-	// index. If tail is not nil, it contains the records and the values of the last block, which is not written to the file yet.
+	// These fields hold data that is not in the segment file yet. The block headers and the optional index stay here until the file's
+	// footer is written. "tail" holds the records and values of an unwritten last block, or is nil.
 	headers []header
 	index   *index
 	tail    *[2][]byte
@@ -51,7 +52,7 @@ func (s *segment) sealed() bool { return s.footer > 0 }
 // empty reports whether the file has no valid block.
 func (s *segment) empty() bool { return s.top == 0 }
 
-// summarize sets the extent of s from the headers of its blocks.
+// summarize computes the ranges of revisions, times and keys in the segment s from the headers of its blocks.
 func (s *segment) summarize(headers []header) {
 	s.extent = headers[0].extent
 	for i := range headers {
@@ -75,7 +76,7 @@ var errChecksum = errors.New("wrong checksum or format")
 type reader struct {
 	*segment
 	file vfs.File
-	// table contains the headers, after the first call of loadHeaders.
+	// table caches the headers of the segment's blocks. The first call of loadHeaders fills it.
 	table []header
 }
 
@@ -124,7 +125,7 @@ func (r *reader) read(buf []byte, offset, size int64) ([]byte, error) {
 	return nil, err
 }
 
-// loadHeaders reads r.table from the footer, unless it is already in memory.
+// loadHeaders reads the block headers from the footer of the segment file into r.table, unless they are already loaded.
 func (r *reader) loadHeaders() error {
 	if r.table != nil {
 		return nil

@@ -30,8 +30,8 @@ func (j *Journal) SetSpace(s Space) {
 // limit returns the maximum size of the journal on this member, in bytes.
 func (j *Journal) limit() int64 { return min(j.position.History.MaxBytes, j.space.Limit) }
 
-// share returns the number of bytes that the journal records of the class s may use, which is a fixed fraction of the journal's size
-// limit. If the cluster has quotas, the bytes for the classes QuotaMain and QuotaBusy are taken from those for Busy.
+// share returns how many bytes the journal may use for one class of records. Each class gets a fixed fraction of the journal's size
+// limit. Keys with a quota have two classes of their own. Their space is taken from the class [machine.Busy].
 func (j *Journal) share(s machine.Series) int64 {
 	sixteenths := [...]int64{machine.Main: 8, machine.Busy: 7, machine.Admin: 1, machine.QuotaMain: 3, machine.QuotaBusy: 1}
 	if len(j.position.History.Quotas) > 0 {
@@ -40,6 +40,6 @@ func (j *Journal) share(s machine.Series) int64 {
 	return j.limit() / 16 * sixteenths[s]
 }
 
-// segmentSize returns the file size at which a series starts a new segment. share is the number of bytes that the whole series may
-// use.
+// segmentSize returns the size at which the journal starts a new segment file. share is the disk space in bytes for all segments of the
+// same [machine.Series].
 func segmentSize(share int64) int64 { return min(share/16, 8<<20) }

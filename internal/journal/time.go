@@ -62,9 +62,11 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext returns a [GapError] if the journal may lack the record of revision rev+1. The time of rev+1 is then unknown, so rev may not
-// be the last revision before the requested time. There is one exception: missing records outside the series Main cause no error if
-// their revisions are compacted. A read at such a revision uses the journal, and reports the affected keys as unknown.
+// checkNext helps to find the last revision before a given time. rev is the answer only if rev+1 came after that time. So checkNext
+// returns a [GapError] if the journal may lack rev+1.
+//
+// It tolerates missing records of compacted revisions, except for ordinary key changes ([machine.Main]). A read then reports the
+// affected keys as unknown.
 func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
 		if g.series == machine.Admin || g.records() == 1 { // the time of the last record in a gap is known

@@ -14,19 +14,19 @@ import (
 type Viewer struct {
 	// Author identifies the caller, for [kv.HistoryQuery.Own].
 	Author kv.Author
-	// Created is the time at which the access token of the caller was created, or 0. The journal cannot supply this time,
-	// because the record of the creation can have expired.
+	// Created is when the caller's access token was created, or 0. Changes before that time cannot have been made by this caller. The
+	// journal cannot look this time up, because it may have deleted the record of the token's creation.
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
-	// Scope describes the keys that a query covers if the query itself specifies no key range. It determines which gaps the result
-	// reports.
+	// Scope says which keys a query covers if it specifies no key range. The query reports missing history records only if they can
+	// concern these keys.
 	Scope Scope
 	// Addresses is true if the caller may see the network addresses of the clients that made the changes.
 	Addresses bool
 }
 
-// names reports whether name, the author filter of a query, matches the author a of a record; see [kv.HistoryQuery.Author].
+// names reports whether the author of a history record matches the name that a query searches for; see [kv.HistoryQuery.Author].
 func (v *Viewer) names(name string, a *kv.Author) bool {
 	addr, err := netip.ParseAddr(name)
 	isPermittedAddress := err == nil && v.Addresses
@@ -45,7 +45,7 @@ func (v *Viewer) names(name string, a *kv.Author) bool {
 	return false
 }
 
-// is reports whether the author of a record, the parameter a, is the client that runs the query; see [kv.HistoryQuery.Own].
+// is reports whether the given author is the client that runs the history query; see [kv.HistoryQuery.Own].
 func (v *Viewer) is(a *kv.Author) bool {
 	own := &v.Author
 	sameIdentity := a.User == own.User && a.Name == own.Name
@@ -59,8 +59,9 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor finds where the caller's name last belonged to an earlier user or token. It returns the newest administrative record that
-// deletes a user with this name or creates a token with this name. The result is zero if there is no such record.
+// predecessor helps to tell the caller from an earlier user or token with the same name. It finds the newest journal record that
+// deletes a user, or creates a token, with this name. Older records may belong to someone else. The result is zero if there is no such
+// record.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()

@@ -19,8 +19,8 @@ func (j *Journal) drain() {
 	if j.closed {
 		return
 	}
-	// Take only as many batches as are queued now, so that the loop ends even if the state machine keeps adding batches. Run at least
-	// once, because the position of the feed can change without a batch.
+	// Take only the batches that are queued now, so that the loop ends even if the state machine keeps adding more. Call Take even if
+	// the queue is empty: the position that it returns can advance without a batch.
 	for left, _ := j.feed.Waiting(); ; left-- {
 		batch, position := j.feed.Take()
 		if batch != nil {
@@ -40,9 +40,8 @@ func (j *Journal) drain() {
 	j.publishStats()
 }
 
-// moveTo sets j.position to p. This position records how far the journal has processed the output of the state machine. If p has another
-// [machine.History.ID], moveTo loads the files with that ID. It also removes the stored records that contradict p's description of the
-// latest records.
+// moveTo records that the journal has processed the state machine's changes up to p. If p has a different [machine.History.ID], the
+// files for that ID are loaded. If a stored record disagrees with p, all records of its class ([machine.Series]) are dropped.
 func (j *Journal) moveTo(p machine.FeedPosition) {
 	if j.position.History == nil {
 		j.loadDisables()
@@ -53,9 +52,9 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 	before := j.position
 	j.position = p
 	for series := range machine.SeriesCount {
-		// The journal's position can jump over records, after the state machine has loaded a snapshot or events were dropped. If the
-		// stored record at the new position contradicts the state machine, it is unknown which earlier records are wrong too. Therefore
-		// remove all records of the series.
+		// The number of the state machine's last record can jump forward, after a snapshot was loaded or events were dropped. If a
+		// record with the new number is already on disk, it must match. If it does not, earlier records may be wrong too, so delete all
+		// records of this [machine.Series].
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
 			j.dropContradicted(series, 0)
 		}
@@ -73,8 +72,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	if cannotStore || expired || s.has(e.Mark.Seq) {
 		return
 	}
-	// A replay of the Raft log can write a record that the journal lacked when it executed a later purge command. Mark that purge as
-	// unfinished, so that it runs again and covers this record. Otherwise values that should be purged would stay on the disk.
+	// A replay of the Raft log can bring back values that were already purged from the history. If this record is older than a
+	// completed purge, make that purge run again.
 	if h.PurgeCount < j.progress.Purged {
 		j.progress.Purged = h.PurgeCount
 		if err := j.saveProgress(); err != nil {
@@ -90,7 +89,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	}
 }
 
-// appendRecord writes a record to the active segment. If omit is not 0, it writes no values.
+// appendRecord writes the event e to the current segment file of the journal. If the argument omit is not 0, the record contains the
+// keys without their values.
 func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompression bool, omit kv.Omission) (tooLarge bool) {
 	s := &j.series[e.Series]
 	h := j.position.History
@@ -148,7 +148,7 @@ func (j *Journal) fail(err error) {
 	j.report(gapMessage, err)
 }
 
-// seal writes the footer of the segment that receives the new records of a series, and closes its file.
+// seal finishes the current segment file for one class of records: it writes the footer and closes the file.
 func (j *Journal) seal(series machine.Series) {
 	s := &j.series[series]
 	if s.active == nil {

@@ -20,9 +20,10 @@ var ErrRemovedWhileAbsent = &kv.Error{
 	Message: "the cluster removed this member while it was absent; when it is opened again, it joins with a new member ID",
 }
 
-// absence tracks for how long this member has had no contact with a leader, and decides whether the member rejoins after its removal.
-// From feature level 3, the cluster stores why a member was removed, and that cause decides. At lower feature levels, the member rejoins
-// if it was out of contact for so long that the autopilot may have removed it.
+// absence measures how long this member has been without a leader. It also decides whether the member rejoins after it was removed.
+//
+// At feature level 3 or higher, the stored reason for the removal decides. At lower levels, no reason is stored. The member then
+// rejoins if it was absent long enough for an automatic removal.
 type absence struct {
 	node *Node
 
@@ -33,15 +34,17 @@ type absence struct {
 	gapEnd time.Time
 }
 
-// gapMemory is how long the member remembers that it had lost contact with the leader, in election timeouts. The lost contact may
-// explain why the member was removed from the cluster. A process that was suspended needs some time to notice its removal.
+// gapMemory is the number of election timeouts for which a member remembers a past loss of contact with the leader. A suspended member
+// may be removed from the cluster, and learn this only some time after it resumes. The remembered loss of contact then explains the
+// removal.
 const gapMemory = 10
 
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
 	s := a.node.replica.Status()
-	// The status Failing counts as no contact with the leader, because the autopilot treats such a member like an absent one. This does
-	// not apply before the first contact, because every member has that status from its start until its connections are tested.
+	// s.Failing means that this member has a fault or a bad connection. The autopilot treats such a member as absent, so do the same
+	// here. But ignore s.Failing until the first contact with a leader. After a start, it is always true until the connections are
+	// tested.
 	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}
@@ -67,8 +70,8 @@ func (a *absence) observe(now time.Time, inContact bool) {
 	a.lastContact = now
 }
 
-// length returns the time since the last contact with a leader. If a longer period without contact has just ended, it returns
-// the length of that period instead.
+// length returns how long this member has been without a leader. Shortly after the contact is restored, it still returns the length of
+// the interruption.
 func (a *absence) length(now time.Time) time.Duration {
 	if a.lastContact.IsZero() {
 		return math.MaxInt64 // the member was stopped for an unknown time
@@ -90,8 +93,8 @@ func (a *absence) end(ctx context.Context) error {
 			"to add the member again, start it with an empty data directory", ErrRemoved)
 	}
 	r := n.closing.removal.Load()
-	// The autopilot considers a member dead after it has been silent for DeadAfter. Compare with only half of that time, because
-	// this member notices the loss of contact later than the leader does.
+	// Guess whether this member was absent so long that the autopilot considered it dead. Use only half of DeadAfter, because this
+	// member notices a lost contact later than the leader does.
 	wasDead := length >= max(r.DeadAfter/2, 3*n.cfg.ElectionTimeout)
 	probablyByAutopilot := r.Cause == machine.RemovedForUnknownCause && wasDead
 	byAutopilot := r.Cause == machine.RemovedWhileAbsent || probablyByAutopilot

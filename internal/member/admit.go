@@ -26,8 +26,8 @@ func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, erro
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
 	n.endConflict(m)
-	// If the request comes from a voter that has lost its data, record that now, before the linearizable read below. That read
-	// fails without a majority, and the status report must then be able to explain why the majority is lost.
+	// Record whether the joining process is a voter that has lost its data. The status report uses this to explain a lost majority. Do
+	// it before the linearizable read below, which fails without a majority.
 	for _, other := range n.machine.Members() {
 		takesItsPlace := other.ID != m.ID && other.Name == m.Name && membership.SharesAddr(other, m)
 		if takesItsPlace && !other.Learner {

@@ -27,8 +27,8 @@ const (
 	PeerWithLeader
 )
 
-// AskPeer requests the state of the member of a cluster at a peer address, without becoming a member. It uses only the
-// cluster name and the secret in cfg.
+// AskPeer asks the member at the peer address addr for its state. A member of a different cluster counts as absent. The calling process
+// does not join the cluster. Of cfg, only the cluster name and the secret are used.
 func AskPeer(ctx context.Context, cfg ClusterConfig, cluster kv.ClusterID, addr string) (PeerState, error) {
 	n := newNode(Config{Cluster: cfg, Logger: slog.New(slog.DiscardHandler)})
 	var connected atomic.Bool

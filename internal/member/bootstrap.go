@@ -20,9 +20,9 @@ import (
 // bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it exists
 // already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
-	// A member must not form a new cluster if it rejoins, has discarded its data, or never votes. If it has discarded its data or never
-	// votes, and has no fixed list of peers, it still runs the bootstrap protocol below. It does so only to find the existing cluster:
-	// newBootstrapper does not allow it to form a new one.
+	// A rejoining member skips the bootstrap protocol and joins directly. So does a member that never votes or has discarded its data,
+	// if it has a list of peers. Without that list, it runs the protocol, but only to find the cluster; see newBootstrapper. None of
+	// these members may form a new cluster.
 	rejoins := n.cfg.Rejoin || len(id.RejoinAt) > 0
 	onlyJoins := n.cfg.NeverVote || id.JoinOnly
 	joinsListedPeers := onlyJoins && n.cfg.Peers != nil
@@ -62,9 +62,8 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 	return id, nil
 }
 
-// answerBootstraps makes this member respond to processes that try to form this cluster although it
-// exists. Such processes have started late or have lost their disk. answerBootstraps returns a
-// function that continuously searches for other clusters with the same name.
+// answerBootstraps makes this member tell bootstrapping processes that the cluster already exists. Such processes have started late or
+// have lost their disk. The returned loop searches for other clusters with the same name.
 func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(context.Context) error, err error) {
 	b, err := n.newBootstrapper(&bootstrapStore{node: n, file: id}, func(r bootstrap.Record) bootstrap.Record {
 		if r.Phase != bootstrap.Formed {
@@ -78,8 +77,8 @@ func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(c
 	return b.WatchDuplicates, nil
 }
 
-// newBootstrapper returns a Bootstrapper that responds to the queries of other processes. Its
-// initial state is the stored bootstrap record, after the callback adapt has adjusted it.
+// newBootstrapper creates a Bootstrapper from the bootstrap state on disk, and lets it answer other processes. The callback can modify
+// this state before it is used.
 func (n *Node) newBootstrapper(
 	store *bootstrapStore, adapt func(bootstrap.Record) bootstrap.Record, h *peerHandler,
 ) (*bootstrap.Bootstrapper, error) {

@@ -50,7 +50,7 @@ func (n *Node) Capabilities() kv.Capabilities {
 	}
 }
 
-// Wiring returns all functions that a server can use. Package [wiring] describes how to add one.
+// Wiring returns the interfaces through which a server uses this member. Package [wiring] describes how to add one.
 func (n *Node) Wiring() wiring.Member {
 	reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
 	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access, Readers: reports, Doctor: n.doctor}

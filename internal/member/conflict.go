@@ -30,9 +30,10 @@ const resolveConflict = "stop all members whose data is not needed, and then sta
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
-// resolveRecovery tells the operator what to do if a recovered cluster and the members of the original cluster have found each
-// other. Both clusters show this text. It does not suggest --rejoin for the original members: those that were stopped during
-// the conflict have not recorded it, so they would ignore --rejoin and elect a leader.
+// resolveRecovery is the advice for the operator if the original cluster and a recovered cluster both run. Both clusters show it.
+//
+// The advice avoids --rejoin for the original members, because that flag works only on members that have detected the second cluster.
+// Members that were down at the time would ignore the flag, and elect their own leader.
 const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
 	"(option Rejoin), or, if they are gone, restart one old member with --keep-data (option KeepData); " +
 	"to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
@@ -74,9 +75,9 @@ const conflictSearch = 300 * time.Millisecond
 // conflict.
 const conflictExpiry = 10 * time.Minute
 
-// copyExpiry is how long a member still reports a process that runs on a copy of its data directory after that process has
-// stopped responding, in election timeouts. It is used instead of conflictExpiry, because the member contacts such a process
-// regularly.
+// copyExpiry is the number of election timeouts after which this member stops reporting a clone that no longer responds. A clone is a
+// process that runs on a copy of this member's data directory. The member polls clones regularly, so conflictExpiry does not apply to
+// them.
 const copyExpiry = 8
 
 // resolveCopy tells the operator what to do if a process runs on a copy of a member's data directory, but the cluster still
@@ -116,8 +117,8 @@ func (c *conflicts) change(f func()) {
 	}
 }
 
-// forgetExpired deletes the conflicts that have ended. They would otherwise stop this member if it later became the only
-// voter. mu must be held.
+// forgetExpired forgets the conflicting clusters that were not seen recently. A stale entry would be harmful if this member later
+// became the only voter. Such a member stops when it knows of a conflicting cluster. mu must be held.
 func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
 	maps.DeleteFunc(c.others, func(id uint64, d foreignCluster) bool {
 		if id == d.Cluster {
@@ -139,7 +140,7 @@ func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
 	return nil
 }
 
-// addConflict records a conflicting cluster. Its ID equals this cluster's ID if its data is a copy.
+// addConflict records a conflict with another cluster. The two clusters have the same ID if one runs on a copy of the other's data.
 func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	n.conflicts.change(func() {
 		others := n.conflicts.others
@@ -150,8 +151,8 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	})
 }
 
-// endConflict forgets the conflicting cluster to which m belonged. The conflict has ended because m
-// has discarded its data to join this cluster.
+// endConflict is called when m has left a conflicting cluster, and has discarded its data to join this one. It deletes the record of
+// that conflict.
 func (n *Node) endConflict(m kv.Member) {
 	n.histories.Rejoins(m.PeerAddrs)
 	c := &n.conflicts
@@ -166,9 +167,8 @@ func (n *Node) endConflict(m kv.Member) {
 	})
 }
 
-// conflict returns a text that describes the conflicting clusters, or "" if there are none. These are clusters with the same name
-// and secret, and clusters that a disaster recovery has split from this one. The boolean result is true if this member must reject
-// writes because of them.
+// conflict describes the other clusters that conflict with this one, or returns "". A cluster conflicts if it has the same name and
+// secret, or if a disaster recovery has split it from this one. The boolean result is true if this member must reject writes.
 func (n *Node) conflict() (reason string, reject bool) {
 	reason, reject, _ = n.duplicates()
 	switch h := n.histories.Conflict(); {
@@ -181,9 +181,11 @@ func (n *Node) conflict() (reason string, reject bool) {
 	}
 }
 
-// duplicates returns a text that lists the other clusters with the same name and secret, and the processes that run on a copy of
-// this member's data. reject is true if n must reject writes, because it is the only voter and no operator has chosen to keep its
-// data. onlyCopy is true if the text lists only such a copy, and no other cluster.
+// duplicates describes any other cluster with the same name and secret, and any running copy of this member. onlyCopy is true if it has
+// found just a copy.
+//
+// The result "reject" is true if this member must therefore reject writes. That happens only in a single-voter cluster, until an
+// operator chooses to keep this member's data.
 func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -193,8 +195,8 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// If this member is the only voter, a conflict with another cluster does not expire until an operator sets the option KeepData. The
-	// reason is that the other cluster may still have different data although it no longer responds.
+	// Forget duplicate clusters that no longer respond. A single-voter cluster does this only after an operator has set KeepData,
+	// because the duplicate may still hold different data.
 	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}
@@ -229,8 +231,8 @@ func (n *Node) isOnlyVoter() bool {
 	return len(voters) == 1 && voters[0].ID == n.id
 }
 
-// conflictError returns [ErrClusterConflict] if this member rejects writes because it has found a conflicting cluster: one with
-// the same name and secret, or one that a disaster recovery has split from this cluster.
+// conflictError returns [ErrClusterConflict] if this member must reject writes because of a second cluster. That cluster either has the
+// same name and secret, or was split from this one by a disaster recovery.
 func (n *Node) conflictError() error {
 	reason, reject := n.conflict()
 	if !reject {
@@ -301,11 +303,10 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	return time.After(conflictExpiry / 10)
 }
 
-// saveMismatch records in member.json whether this member is quarantined, or has a conflict
-// with another cluster. If one is recorded, the next start with Config.Rejoin discards the data.
+// saveMismatch updates the flag DataMismatch in member.json. The flag lets a start with Config.Rejoin discard this member's data. It is
+// set while the member is quarantined, or conflicts with another cluster.
 //
-// A conflict is not recorded if the member is already running with Config.Rejoin. Otherwise a
-// restart with the same configuration would discard the data because of the conflict.
+// Such a conflict is ignored if the member already runs with Config.Rejoin. Otherwise, an ordinary restart would discard the data.
 func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()
@@ -340,9 +341,9 @@ func (n *Node) searchConflict(ctx context.Context) error {
 	}
 }
 
-// checkCopy checks whether another process runs on a copy of this member's data. It is called for
-// an announcement that has this member's ID. That can also be an old announcement of this member,
-// so checkCopy records a conflict only if another process responds with this ID.
+// checkCopy is called when discovery finds an announcement with this member's own ID. Either the announcement is old, or another
+// process runs on a copy of this member's data. checkCopy contacts the announced addresses, and records a conflict if another process
+// responds with this ID.
 func (n *Node) checkCopy(a discovery.Announcement) {
 	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
@@ -357,12 +358,12 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 	}
 }
 
-// loadConflicts restores a conflict or a quarantine from before the start.
+// loadConflicts restores two conditions that must survive a restart: a quarantine of this member, and a conflict with another cluster.
 func (n *Node) loadConflicts(id memberfile.File) {
 	n.loadDifference(id.DataMismatch)
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
-	// The flag DataMismatch in member.json is set both for a quarantine and for a conflict with another cluster. If no alarm
-	// shows a quarantine, assume that there may have been a conflict.
+	// A member sets DataMismatch when it is quarantined, and also when it finds a duplicate of its cluster. Only a quarantine raises an
+	// alarm. So without an alarm, assume a duplicate cluster.
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}

@@ -16,7 +16,8 @@ import (
 // contactMessage carries a [contacts.Card] between two members. Requests and responses both have this type.
 type contactMessage struct {
 	Card *contacts.Card `json:"contact"`
-	// Introduction replaces Card if the sender runs with the option OperatorManaged. Card is then empty.
+	// Introduction contains the sender's peer addresses. It is set only if the sender runs with the option OperatorManaged. Such a
+	// sender leaves Card empty.
 	Introduction *introduction `json:"introduction,omitempty"`
 }
 
@@ -31,8 +32,8 @@ type introduction struct {
 
 var errOtherHistory = kv.Errorf(kv.FailedPrecondition, "the member belongs to a recovered copy of this cluster")
 
-// openContacts creates the components of n that track the addresses of the members and the disaster recoveries of the cluster. The
-// state machine must already be restored.
+// openContacts creates n.addresses, which tracks member addresses, and n.histories, which detects whether a disaster recovery has split
+// the cluster. The state machine must already be restored.
 func (n *Node) openContacts(id memberfile.File) error {
 	saved, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
 	if err != nil {
@@ -100,9 +101,8 @@ func (n *Node) contactLoop() func(context.Context) error {
 	}
 }
 
-// introduceRegularly sends this member's address to each member that accepts connections from this member, but does not
-// connect back. Without the address, such a member cannot respond to Raft messages, so it would never receive the log entry
-// that contains the address.
+// introduceRegularly sends this member's address to each peer that is reachable, but does not connect back. Such a peer may lack the
+// address, so it cannot answer Raft messages. Replication then stalls, and the peer can never learn the address from the log.
 func (n *Node) introduceRegularly(ctx context.Context) {
 	for {
 		select {
@@ -119,9 +119,10 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 	}
 }
 
-// acceptIntroduction adds the sender of an introduction to the peers of the transport. It ignores a sender that does not know
-// all removals of members that this member knows. Such a sender is outdated, or belongs to the original cluster from which
-// this member was recovered. In the second case, a snapshot from the sender would overwrite the recovered data.
+// acceptIntroduction passes the sender's peer addresses to the transport.
+//
+// It ignores a sender that does not know of all member removals. That sender is outdated, and may even belong to the old cluster that a
+// disaster recovery has replaced. A snapshot from the old cluster would overwrite the recovered data.
 func (n *Node) acceptIntroduction(from *introduction) {
 	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
 	if from.Cluster != n.machine.Cluster() {
@@ -148,9 +149,8 @@ func (n *Node) listedAddrs(id kv.MemberID) []string {
 // of the original cluster.
 const firstContactTimeout = 2 * time.Second
 
-// searchHistories runs during the start of a member after a disaster recovery. It contacts the members of the original cluster
-// before the start returns. This member would otherwise accept writes until its first contact with them, although the original
-// cluster is reachable.
+// searchHistories checks, after a disaster recovery, whether the original cluster is still running. It runs during the start of this
+// member. With a later check, the member could accept writes before it notices the original cluster.
 func (n *Node) searchHistories(ctx context.Context) {
 	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
 		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)
@@ -159,9 +159,8 @@ func (n *Node) searchHistories(ctx context.Context) {
 	}
 }
 
-// seekOtherHistory is for a member that discards its data because a disaster recovery has split its cluster in two. It
-// configures the member to join the other of the two clusters, by adding the saved addresses of that cluster's members to the
-// seed addresses. The configured seed addresses alone may not reach that cluster.
+// seekOtherHistory is used after a disaster recovery has split a cluster in two. It configures this member, which discards its data, to
+// join the other cluster. It adds that cluster's addresses to SeedAddrs, because the configured addresses may not lead there.
 func (c *Config) seekOtherHistory() {
 	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
 	for _, o := range saved.Others {

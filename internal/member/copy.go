@@ -153,7 +153,8 @@ func (n *Node) recordCopy(id memberfile.File) error {
 	return errors.Join(copyError(mark), vfs.ReplaceFile(n.cfg.Hooks.Files, mark, nil))
 }
 
-// checkNoCopy returns errCopy if an earlier start has found that this data directory is a copy of that of a running member.
+// checkNoCopy returns errCopy if this data directory is marked as a copy. An earlier start sets the mark if it finds that the original
+// member still runs.
 func (n *Node) checkNoCopy(id memberfile.File) error {
 	mark := n.copyMark(id)
 	f, err := n.cfg.Hooks.Files.OpenFile(mark, os.O_RDONLY)

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// lockDir creates and locks the data directory. It completes a restore, a recovery or a discard that a crash has interrupted,
-// so that the start never sees a mixture of old and new files.
+// lockDir creates and locks the data directory. If a crash has interrupted a replacement of the data, such as a restore, lockDir
+// completes it. The member thus never starts with a mixture of old and new files.
 func (n *Node) lockDir() error {
 	if err := datadir.CheckInterrupted(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
 		return err

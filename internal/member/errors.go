@@ -35,8 +35,10 @@ func isOwnError(err error) bool {
 	return found
 }
 
-// mapReadError is like mapError, but keeps the cause with which a context was canceled. This is safe for a read, because a
-// read changes nothing, so its outcome is never in doubt.
+// mapReadError is the variant of mapError for reads. It returns each [kv.Error] unchanged.
+//
+// The two differ if a context was canceled with a kv.Error as its cause. For a write, mapError must then report "outcome unknown". A
+// read changes nothing, so it can report the cause itself.
 func mapReadError(err error) error {
 	if isOwnError(err) {
 		return err
@@ -50,8 +52,8 @@ func mapError(err error) error {
 	if err == nil {
 		return nil
 	}
-	// Return an error of package kv unchanged, unless it also wraps replica.ErrTimeout. In that case it is only the cause with which
-	// the context was canceled, and does not tell whether the write was applied.
+	// Return errors of package kv unchanged, except after a timeout. A timeout error can wrap a kv error that only explains why the
+	// context ended. That error does not say whether the write was applied.
 	if isOwnError(err) && !errors.Is(err, replica.ErrTimeout) {
 		return err
 	}

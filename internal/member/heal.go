@@ -39,7 +39,8 @@ const (
 	healPause = 24 * time.Hour
 	// healWait limits how long a member with damaged data searches for its cluster, in election timeouts.
 	healWait = 12
-	// announceWait limits how long a member that cannot start tries to tell another member why. The unit is the election timeout.
+	// A member that cannot start reports the cause to another member. announceWait is the time limit for this report, in election
+	// timeouts.
 	announceWait = 5
 )
 
@@ -54,13 +55,13 @@ type (
 		Cause   string       `json:"failure"`
 		Cluster kv.ClusterID `json:"cluster,string"`
 		Member  kv.MemberID  `json:"member,string"`
-		// Committed is the position of the last committed log entry that the sender can still read. It is nil unless the sender
-		// wants to discard its damaged data and get a new copy from the cluster.
+		// Committed is set only if the sender wants the cluster to replace its damaged data. It is the position of the last committed
+		// entry that is still readable in the sender's log.
 		Committed *wal.Position `json:"committed,omitempty"`
 		// Recovery is the ID of the last disaster recovery of the member's cluster, or 0 if there was none.
 		Recovery uint64 `json:"recovery,string"`
-		// Addrs contains the peer addresses of the sender if it cannot read its cluster ID and member ID from its disk. Both
-		// IDs in the request are then 0.
+		// Addrs identifies the sender by its peer addresses. It is set only if the sender cannot read its cluster ID and member ID from
+		// disk. Both IDs in the request are then 0.
 		Addrs []string `json:"addrs,omitempty"`
 	}
 	failureResponse struct {
@@ -87,8 +88,8 @@ func newFailureRequest(id memberfile.File, cause error) failureRequest {
 	return failureRequest{Cause: cause.Error(), Cluster: kv.ClusterID(id.ClusterID), Member: kv.MemberID(id.ID)}
 }
 
-// announceFailure reports to one other member why this running member ends. isCopy is true if that member knows another
-// running process with the ID of this one.
+// announceFailure tells one other member why this member is stopping. isCopy is true if the response says that another process runs
+// with this member's ID.
 func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	if n.transport == nil {
 		return false
@@ -108,9 +109,8 @@ func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	return false
 }
 
-// announceFailedStart tells another member why this member cannot start, so that the status of the cluster shows the cause. It
-// is for a member that cannot read its own ID, and therefore connects with a random ID. That is safe, because the member takes
-// no part in Raft.
+// announceFailedStart tells another member why this member cannot start, so that the cluster status shows the cause. Use it if this
+// member cannot read its own ID. It connects with a random ID, which is safe because it takes no part in Raft.
 func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peerHandler) {
 	if !n.cfg.hasPeers() {
 		return
@@ -125,7 +125,8 @@ func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peer
 	_, _ = n.sendFailure(ctx, request, peers) // the start fails with its own error
 }
 
-// askOthers asks whether the other members can replace the damaged data, and sets s.facts.Answer.
+// askOthers asks the other members whether they can replace this member's damaged data with an intact copy. It stores the answer in
+// s.facts.Answer.
 func (s *startup) askOthers(ctx context.Context, cause error) error {
 	n, id := s.node, s.facts.File
 	branches, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
@@ -173,8 +174,8 @@ func (n *Node) lastReadableCommit() *wal.Position {
 	return &last
 }
 
-// sendFailure sends the failure report to the other members until one of them accepts or refuses it. It returns errNoAnswer if none
-// does. It also tries the member that has contacted this one most recently, because the local member list may be damaged too.
+// sendFailure reports the failure of this member to its peers, until one accepts or refuses the report. It returns errNoAnswer if none
+// does. The local member list may be damaged, so the peer that has called most recently is tried first.
 func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, healWait*n.cfg.ElectionTimeout+2*time.Second)
 	defer cancel()
@@ -196,8 +197,8 @@ func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *p
 	}
 }
 
-// serveFailure records why another member has failed. If that member asks to discard its damaged data and get a new copy,
-// serveFailure succeeds only if the cluster loses nothing by that.
+// serveFailure records why another member has failed. That member can also ask for permission to discard its damaged data and get a new
+// copy. serveFailure permits this only if the cluster loses no data.
 func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response failureResponse, err error) {
 	if r.Cluster == 0 { // the sender cannot read its identity, so only its address identifies it
 		for _, m := range n.machine.Members() {
@@ -232,13 +233,12 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 	return response, n.checkReplaceable(ctx, *r.Committed, mayJoinAgain)
 }
 
-// checkReplaceable returns nil if the cluster can replace the data of a damaged member. The parameter committed is the
-// position of the last committed entry that the damaged member can still read. mayJoinAgain is false if that member is
-// unknown, has left, or was removed by an operator.
+// checkReplaceable returns nil if a damaged member may discard its data and get a new copy from the cluster. The position identifies
+// the last committed entry that the damaged member can still read. Pass false for mayJoinAgain if that member is unknown, has left, or
+// was removed by an operator.
 func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, mayJoinAgain bool) error {
-	// The damaged member that asks to discard its data does not run Raft. A successful linearizable read therefore proves that the other
-	// voters have a leader without that member. If a majority of the voters is damaged, the read fails, and none of them discards its
-	// data.
+	// The damaged member may discard its data only if the others have a quorum without it. A linearizable read proves this, because
+	// damaged members do not run Raft. If most voters are damaged, the read fails, and they all keep their data.
 	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong), n.machine.RequireLevel(machine.Level4, "healing")); err != nil {
 		return err
 	}

@@ -14,8 +14,8 @@ func (n *Node) heapBytes() int64 {
 		return n.cfg.Hooks.Heap()
 	}
 	temporary := func() int64 { return n.ServerStats().ReservedBytes + n.machine.UploadBytes() }
-	// The difference can be negative, because the heap size is measured at garbage collections. The
-	// last one can have run before the ballast or the memory of the requests was allocated.
+	// The subtraction can give a negative number. The heap size was measured at the last garbage collection. The request buffers and
+	// the GC ballast that are subtracted may have been allocated later.
 	return max(0, n.heap.Needed(time.Now(), temporary)-n.cfg.Ballast)
 }
 
@@ -46,7 +46,7 @@ func (h hooks) CutLog(ctx context.Context) error {
 	return h.replica.FreeDiskSpace(ctx)
 }
 
-// advancePoll is the interval at which AdvanceTo checks whether everything that was due has expired.
+// advancePoll is how often AdvanceTo checks whether the overdue leases and keys have been deleted.
 const advancePoll = time.Millisecond
 
 // AdvanceTo implements [testhooks.MemberHooks]. It writes the new cluster time to the Raft log, so

@@ -35,9 +35,8 @@ func (n *Node) saveStart(facts start.Facts) (memberfile.File, error) {
 	return f, memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, f)
 }
 
-// saveJoined saves the identity of a member that a cluster has admitted. It first creates the log, so that a later start
-// can distinguish a lost log from one that was never written. A voter that took a lost log for a new one could vote twice in a
-// term, or elect a leader that lacks an acknowledged write.
+// saveJoined writes member.json after the member has joined a cluster. It creates the Raft log first, so that a missing log always
+// means data loss. A voter that overlooked such a loss could vote twice in a term, or elect a leader that lacks an acknowledged write.
 func (n *Node) saveJoined(id memberfile.File) error {
 	log, err := n.openLog()
 	if err == nil {

@@ -67,9 +67,8 @@ func (n *Node) replaceUnusedID(id memberfile.File, cause error) error {
 	return errNewID
 }
 
-// callAny sends a request to the configured peer addresses and to addrs, one after the other. It
-// retries until a request succeeds or ctx ends. It also stops at an error whose code is listed in
-// the parameter final.
+// callAny sends a request to the configured peer addresses and to addrs, one after the other. It retries until a request succeeds,
+// fails with one of the given error codes, or ctx ends.
 func (n *Node) callAny(ctx context.Context, request, response any, addrs []string, final ...kv.Code) error {
 	logged := map[string]string{} // the last error of each address
 	for {
@@ -95,12 +94,11 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 	}
 }
 
-// claimMembership asks the cluster for the ID of the member that an operator has added with the
-// peer address of this process. It also returns all members.
+// claimMembership asks the cluster for this process's member ID and the member list. An operator must have added the process's peer
+// address first.
 //
-// This process saves the ID before the cluster marks the ID as used, so an interrupted request can
-// be repeated. A process that has lost its disk cannot get the same ID again, because it no longer
-// knows how it has voted in Raft elections.
+// Each ID can be claimed only once. Otherwise a process could reuse it after losing its disk and its Raft votes. The ID is saved
+// locally before the cluster marks it as used, so an interrupted call can be repeated.
 func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberfile.File, []kv.Member, error) {
 	for {
 		n.transport = n.newTransport(id, nil, nil) // for calls only

@@ -73,8 +73,8 @@ func (n *Node) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, er
 // observers as a separate API call.
 func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseResult, error) {
 	if len(ids) == 1 {
-		// The state machine returns a list of results only for a command with two or more IDs. No
-		// lease has the ID 0, so the second ID renews nothing.
+		// Add the dummy lease ID 0, which renews nothing. The state machine returns a list of results only if the command has at least
+		// two IDs.
 		results, err := n.keepAliveMany(ctx, []kv.LeaseID{ids[0], 0})
 		return results[:min(len(results), 1)], err
 	}

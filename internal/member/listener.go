@@ -45,9 +45,8 @@ func listenPeers(addr string) (net.Listener, error) {
 	return net.Listen("tcp", ":0")
 }
 
-// reopenListener replaces c.PeerListener, which was closed by a failed attempt to open the member.
-// If the listener has a method named Again, that method returns the replacement. Otherwise the next
-// attempt opens its own listener on the same address.
+// reopenListener replaces c.PeerListener, which a failed start of the member has closed. If the listener has a method Again(), that
+// method supplies the new listener. Otherwise, the next start opens its own listener at the same address.
 func (c *Config) reopenListener() (err error) {
 	switch l := c.PeerListener.(type) {
 	case nil:

@@ -27,8 +27,8 @@ func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size 
 	extended.Failure = servicekey.KeepDisabled(t.Failure, get)
 	view.Close()
 	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil {
-		// With the added writes that mark the service instance as down, the transaction would exceed a limit. Use the original
-		// transaction instead; the leader marks the instance as down a moment later.
+		// The writes that KeepDisabled has added make the transaction too large, so use the original transaction. The leader will mark
+		// the disabled service instance as down a moment later.
 		extended = *t
 	}
 	res, err := n.writeTxn(ctx, c, &extended, size)

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// watchMemory regularly measures the memory use. If a voter has reached its memory limit and the other voters are no majority
-// without it, watchMemory repeatedly tells the other members to reject puts.
+// watchMemory regularly measures the memory use. It also tells the other members to reject puts while a voter that the quorum needs is
+// out of memory.
 func (n *Node) watchMemory(ctx context.Context) error {
 	var last memoryReport
 	for {
@@ -34,8 +34,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		// While the memory limit is reached, tell the other members again after each measurement, because they may have ignored the
-		// previous message. A member ignores the message while it wrongly assumes that a majority of the voters has free memory.
+		// Keep telling the other members that the memory limit is reached. They may have ignored earlier reports, while they still
+		// believed that a majority of the voters had free memory.
 		if next.Full {
 			n.reportMemory(ctx, next)
 		}
@@ -48,9 +48,10 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	}
 }
 
-// neededFullVoter looks for a voter that has reached its memory limit and is needed for a majority, because too few voters have free
-// memory. It returns a report about that voter, or the zero value. The voter is usually this member. On the leader, it can also be
-// another voter that has paused for lack of memory, because the paused voter's own list of voters may be outdated.
+// neededFullVoter reports a voter that is out of memory and is also needed for a majority. It returns the zero value if there is none.
+//
+// Normally, that voter is this member. The leader also reports voters that have stopped applying entries. They cannot judge the
+// majority themselves, because their member list may be outdated.
 func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
 	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
@@ -78,8 +79,8 @@ func (n *Node) memoryChanged(full bool) {
 	}
 }
 
-// reportMemory tells all members whether a voter that is needed for a majority has reached its memory limit. It does not retry a failed
-// call, because the report is repeated while the limit is reached. A report expires on the receiving member after a few seconds.
+// reportMemory sends r to the other members. The report says whether the majority depends on a voter that is out of memory. Failed
+// calls need no retry: the report is repeated while the problem lasts, and expires after a few seconds.
 func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 	if n.transport == nil {
 		return

@@ -104,7 +104,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 
-	// 2. Decide whether the member may use the directory. An error here refuses the start, or makes Open discard the data.
+	// 2. Decide whether the member may use the data directory. Depending on the error, Open either fails, or discards the data and
+	// tries again.
 	if err := s.decideAndAct(ctx); err != nil {
 		return nil, err
 	}
@@ -139,8 +140,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// enterCluster starts the transport. If the member has no cluster yet, it also forms or joins one. The result members is the member
-// list, and is set only if this process has just obtained the ID of a member that an operator has added in advance.
+// enterCluster starts the transport. If the member has no cluster yet, it also forms or joins one. The returned member list is normally
+// nil. It is set if an operator has added this member in advance, and the member has just obtained its ID.
 func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (
 	_ memberfile.File, members []kv.Member, err error,
 ) {
@@ -166,18 +167,18 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 		return err
 	})
 	if err == nil && n.cfg.Heal {
-		// Save twice, so that the previous version of member.json also contains the cluster ID. If the file is damaged
-		// later, the member reads that version, and it cannot heal without the cluster ID.
+		// Save member.json a second time, so that its backup copy also has the cluster ID. If the file is damaged later, the member
+		// needs the ID from that copy to repair itself.
 		err = memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id)
 	}
 	return id, nil, err
 }
 
-// startServing starts the loops of a member whose state is open. It fails if the directory is a copy of that of a running
-// member, or if the member is the only voter and finds another cluster with its name.
+// startServing starts the member's background goroutines, after its data was loaded. It fails if the data directory was copied from a
+// member that is still running. It also fails if this member is the only voter, and another cluster has the same name.
 func (n *Node) startServing(ctx context.Context, id memberfile.File, members []kv.Member, peers *peerHandler) error {
-	// Check whether this data directory is a copy of that of a running member before connecting to the peers. Otherwise the
-	// connections of the copy could displace those of the running member.
+	// This data directory may have been copied from a member that is still running. Check this before connecting to the peers, because
+	// the new connections could displace those of the original member.
 	if n.originalRuns(ctx) {
 		return n.recordCopy(id)
 	}
@@ -286,8 +287,8 @@ func (n *Node) maxCommandBytes() int {
 func (n *Node) runReplica(ctx context.Context) error {
 	err := n.replica.Run(ctx)
 	if errors.Is(err, replica.ErrLostEntries) {
-		// First record in member.json that log entries are lost, because only the current leader can detect the loss. Without
-		// the record, the member would vote after a restart, and could elect a leader that lacks an acknowledged write.
+		// Save the loss of entries in member.json first. Only the current leader can detect the loss, so it might go unnoticed after a
+		// restart. This member could then vote for a leader that lacks an acknowledged write.
 		saveErr := n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true })
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
 		isCopy := n.announceFailure(ctx, err)

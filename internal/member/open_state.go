@@ -97,8 +97,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	}
 	n.replayTo = n.replica.Status().Commit
 	n.machine.LimitRestore() // all further snapshots come from a leader
-	// Check the journal before it is registered for closing. Closing it can change the journal files that prove that log
-	// entries were lost.
+	// Check the journal before registering its Close method as a cleanup. If the check fails, the journal's files prove that Raft log
+	// entries were lost. Close could change these files.
 	if err := n.checkJournal(); err != nil {
 		return err
 	}
@@ -138,18 +138,18 @@ func (n *Node) replicaObserver() replica.Observer {
 	return o
 }
 
-// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. Such a snapshot may be too large for
-// this member's memory, because a voter that has paused for lack of memory can store a snapshot without loading it. Restoring it
-// must therefore stop at the memory limit. In contrast, a member loads its own snapshots completely, even if its limit was lowered.
+// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. Such a snapshot may not fit into memory,
+// because a voter can store it without ever loading it. Loading it must therefore stop at the memory limit.
+//
+// In contrast, a member always loads its own snapshots completely, even if its memory limit was lowered.
 func (n *Node) startsWithLeaderSnapshot() bool {
 	all := n.snapshots.List()
 	if n.transport == nil || len(all) == 0 {
 		return false
 	}
 	newest := all[0].Index
-	// The position of the log shows where the snapshot came from. A snapshot from a leader replaces the whole log, so the log
-	// starts directly after it. After a snapshot that the member has taken itself, the log still reaches back to the previous
-	// snapshot.
+	// Find out whether the newest snapshot came from a leader. Such a snapshot replaces the whole log, so the log starts directly after
+	// it. After a local snapshot, the log still contains older entries.
 	replacedLog := newest+1 == n.wal.FirstIndex()
 	term, err := n.wal.Term(newest)
 	isInLog := err == nil && term == all[0].Term

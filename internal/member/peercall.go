@@ -27,9 +27,9 @@ const (
 	callIdentify  = 'w' // no content; the response is a discovery.Announcement
 )
 
-// A request to another member is a JSON object. The name of its first field identifies the request
-// type. The field "sender" is a [contacts.Sender], except in requests of older programs and of processes without a
-// cluster. The response contains either the fields of the response type or an error.
+// A request to another member is a JSON object. The name of its first field identifies the request type. The field "sender" is a
+// [contacts.Sender]. Older Concord versions omit it, as do processes that have no cluster yet. The response contains either the fields
+// of the response type or an error.
 type (
 	// joinRequest requests that the receiver adds a new member as a learner.
 	joinRequest struct {
@@ -40,17 +40,18 @@ type (
 	neverVoteRequest struct {
 		Member kv.Member `json:"join-never-vote"`
 	}
-	// claimRequest asks for the ID of the member that an operator has added with the sender's peer
-	// address. The field Member contains that address.
+	// claimRequest is sent by a new member to learn the member ID that it got when an operator added it. The receiver identifies the
+	// new member by its peer address.
 	claimRequest struct {
 		Member kv.Member `json:"claim"`
 	}
 	membersRequest struct {
 		Members bool `json:"meet"`
 	}
-	// membersResponse is the response to a joinRequest, claimRequest or membersRequest. If the field
-	// Cluster is 0 in the response to a claimRequest, the claim is not complete. The requester must
-	// then save its own member ID, which it finds in the list Members, and repeat the request.
+	// membersResponse is the response to a joinRequest, claimRequest or membersRequest.
+	//
+	// With a claimRequest, a newly added member asks for its own ID. If Cluster is 0 in the response, that member must find its ID in
+	// Members, save it, and repeat the request.
 	membersResponse struct {
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
@@ -69,7 +70,8 @@ type (
 		DeadAfter time.Duration   `json:"dead_after"`
 	}
 
-	// memoryRequest tells another member whether a voter that is needed for a majority has reached its memory limit.
+	// memoryRequest announces that a voter has reached its memory limit, or has free memory again. It is sent only if the quorum
+	// depends on this voter.
 	memoryRequest struct {
 		Memory memoryReport `json:"memory"`
 	}
@@ -77,15 +79,15 @@ type (
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
 		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
-		// CanPause describes the member that has reached its memory limit. It is true if that member pauses itself once it learns that a
-		// majority of the voters has free memory. The cluster can then continue to accept writes. Older versions of Concord never pause.
+		// CanPause is true if the member can stop applying entries while it is out of memory. This lets the rest of the cluster keep
+		// writing. The member pauses only if a majority of the voters has free memory. Older Concord versions cannot pause.
 		CanPause bool `json:"can_pause,omitempty"`
 	}
 
 	hashesRequest struct {
 		Indexes []kv.Index `json:"hashes"`
-		// Differing is set to the ID of the receiver if the leader has found that the receiver's state differs from that of
-		// the majority, at the first requested log index. Older versions of Concord ignore this field.
+		// Differing is the receiver's member ID if the leader has found that the receiver's data differs from the majority's.
+		// Indexes[0] is then the log index of the mismatch. Older versions of Concord ignore this field.
 		Differing kv.MemberID `json:"differing,string,omitempty"`
 	}
 	hashesResponse struct {
@@ -168,9 +170,9 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	return encodeError(kv.Errorf(kv.Unsupported, "unknown request: run the same version on all members"))
 }
 
-// isFromOtherHistory reports whether a disaster recovery has put the sender of a request and this member into separate clusters. The
-// check is necessary because a recovered member keeps its ID. Its old cluster would otherwise accept its status, state hashes and
-// journal as those of a current member.
+// isFromOtherHistory reports whether a disaster recovery has separated the request's sender from this cluster. Such a sender has
+// different data, so its status, state hashes and journal must not be trusted. Checking its member ID is not enough, because a
+// recovered member keeps its ID.
 func (n *Node) isFromOtherHistory(request map[string]json.RawMessage) bool {
 	if request["contact"] != nil { // two histories find each other by these requests
 		return false
@@ -227,8 +229,8 @@ func (n *Node) peerClient() peercall.Client {
 	return c
 }
 
-// callLimit returns the timeout of a request that a member answers from its memory. For a connected member, it includes the
-// round trips of a new connection. For an absent member, it is one second.
+// callLimit returns the timeout for a request that another member can answer from memory. For a connected member, it includes the time
+// to open a new connection for the request. For any other member, it is one second.
 func (n *Node) callLimit(id kv.MemberID) time.Duration {
 	const roundTrips = 6
 	for _, p := range n.transport.Peers() {

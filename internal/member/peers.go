@@ -26,8 +26,8 @@ type peerHandler struct {
 	node         atomic.Pointer[Node]
 	serving      chan struct{} // closed by serve
 	timeout      time.Duration
-	// callerAddrs contains the peer addresses of the last member that has sent a [contacts.Card] before [peerHandler.serve]
-	// was called.
+	// callerAddrs contains the peer addresses of the last member that contacted this member during its start. sendFailure uses them to
+	// report a failed start.
 	callerAddrs atomic.Pointer[[]string]
 }
 
@@ -104,8 +104,8 @@ func (h *peerHandler) PeerDown(id uint64) {
 	}
 }
 
-// inOtherHistory reports whether the process at one of addrs belongs to a cluster that a disaster recovery has separated from
-// this one. It first waits until this member is ready.
+// inOtherHistory detects a cluster that a disaster recovery has split in two. It reports whether one of addrs belongs to a member of
+// the other part. It first waits until this member is ready.
 func (h *peerHandler) inOtherHistory(addrs []string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), h.timeout)
 	defer cancel()
@@ -194,8 +194,8 @@ func (n *Node) addPeers(members []kv.Member) {
 	}
 }
 
-// peerAddrs returns the addresses of the member m. Those from the local member list are last. That list can be
-// outdated, because it changes only while this member has a leader.
+// peerAddrs returns all known peer addresses of m. The addresses in the local member list come last, because that list gets no updates
+// while this member has no leader.
 func (n *Node) peerAddrs(m kv.Member) []string {
 	if n.cfg.OperatorManaged {
 		return m.PeerAddrs
@@ -239,8 +239,8 @@ func (n *Node) configuredAddrs() []string {
 	return addrs
 }
 
-// warnWithoutPeers runs on a member that was started without a network connection to other members. It logs an error if the cluster
-// has other members and this member has no leader.
+// warnWithoutPeers runs on a member that was started without peer networking. It logs an error if the member has no leader, and its
+// data belongs to a cluster with several members.
 func (n *Node) warnWithoutPeers(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()

@@ -23,21 +23,21 @@ import (
 // If the voters differ and no majority has the same data, the data is disputed. All members then reject requests for data,
 // and send no snapshots.
 
-// errNotCompared is the error of a restarted member that may have wrong data, until its state hash has matched that of a majority.
-// Unlike [kv.ErrQuarantined], it is temporary, so [Node.Ready] waits instead of returning it.
+// errNotCompared means that a restarted member may have wrong data, and has not yet confirmed its state hash with a majority. Unlike
+// [kv.ErrQuarantined], the error is temporary, so [Node.Ready] keeps waiting.
 var errNotCompared = kv.WithNextStep(&kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
 	Message: "this member had other data before its start, and has not matched a majority of the voters since then",
 }, "use another member, or start the voters that are down")
 
-// difference records this member's own knowledge that its data differs from that of the majority. The replicated alarms are
-// not sufficient for this: the cluster may be unable to commit an alarm, and a member with wrong data may never apply it.
+// difference is a local record that this member's data differs from the majority's data. A replicated alarm alone would be unreliable.
+// The cluster may be unable to commit the alarm, or this member may never apply it.
 type difference struct {
-	// index is the lowest log index at which this member's state hash must equal that of the majority to end the quarantine.
-	// It is 0 if no difference is known.
+	// The quarantine ends when this member's state hash matches the majority's at this log index or a later one. 0 means that no
+	// difference is known.
 	index atomic.Uint64
-	// onlySaved is true while the only reason for the quarantine is the flag DataMismatch, which an earlier run has saved in
-	// member.json. The data may then be correct, because a conflict with another cluster sets the same flag.
+	// onlySaved is true if the member is quarantined only because member.json had the flag DataMismatch at the start. That flag does
+	// not prove that the data is wrong: a conflict with another cluster sets it too.
 	onlySaved atomic.Bool
 
 	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
@@ -45,9 +45,11 @@ type difference struct {
 	found    chan struct{} // wakes watchAlarms
 }
 
-// loadDifference resumes a quarantine after a restart, if the parameter saved is true. Otherwise the member would serve wrong data until
-// it has applied its alarm again, or forever if the alarm was never committed. To end the quarantine, the state hash must match the
-// majority's at the current last log index or later. The reason is that the states may have diverged at any index up to that one.
+// loadDifference resumes a quarantine after a restart, if the saved flag is set. The cluster's mismatch alarm cannot replace this flag:
+// the alarm may be applied late, or never be committed.
+//
+// Any entry in the log may have caused the mismatch. So the quarantine lasts until the state hash matches the majority's at the current
+// end of the log, or later.
 func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
 	if saved {
@@ -88,13 +90,14 @@ func (n *Node) isDisputed() bool {
 	return slices.Contains(n.machine.Alarms(), consistency.NoMajorityAlarm()) && !n.knowsWrongMember()
 }
 
-// knowsWrongMember reports whether an alarm names a member whose data differs from that of a majority.
+// knowsWrongMember reports whether a [kv.AlarmDataMismatch] is active. Such an alarm identifies a member whose data differs from the
+// majority's data.
 func (n *Node) knowsWrongMember() bool {
 	return slices.ContainsFunc(n.machine.Alarms(), func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch })
 }
 
-// checkUndisputed returns an error while the voters have different data and no majority has decided whose data is wrong. Only
-// requests that return data call it, so that an operator can still examine the cluster.
+// checkUndisputed returns an error while the data of the voters differs and no majority has the same data. Only requests that return
+// stored data make this check. Other requests still work, so that an operator can examine the cluster.
 func (n *Node) checkUndisputed() error {
 	if n.isDisputed() {
 		return kv.WithNextStep(kv.ErrCorrupt, "no majority of the voters has the same data; start the voters that are down")
@@ -105,8 +108,8 @@ func (n *Node) checkUndisputed() error {
 var errDisputedData = errors.New("the data of this member may be wrong, so it copies it to no other member; " +
 	"start the voters that are down")
 
-// undisputedWriter aborts the sending of a snapshot as soon as this member's data may be wrong. Otherwise the receiver of the snapshot
-// could give the wrong data a majority, and the members with the correct data would be quarantined.
+// undisputedWriter aborts the sending of a snapshot as soon as this member's data may be wrong. Otherwise the wrong data could spread
+// to a majority of the members. The members with the correct data would then be quarantined.
 type undisputedWriter struct {
 	to   io.Writer
 	node *Node
@@ -127,8 +130,8 @@ func (n *Node) updateQuarantine() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lostWrites := n.hasLostWrites()
-	// The variable confirmed is true if there is new evidence, since this member started, that its data differs from the majority's. The
-	// flag that an earlier run has saved in member.json does not count as such evidence.
+	// Look for evidence from the current run that this member's data differs from the majority's. The mismatch flag that an earlier run
+	// has saved in member.json does not count.
 	confirmed := d.reported || lostWrites || n.hasMismatchAlarm()
 	quarantined := n.service.quarantined.Load()
 	wasConfirmed := quarantined && !d.onlySaved.Load()
@@ -186,9 +189,8 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 	}
 }
 
-// endDifferenceAfterMatch waits until the state hash of this member equals that of the majority, and then ends the quarantine
-// that the difference has caused. The member compares the hashes itself, because a new leader does not know about the
-// difference if no alarm was committed.
+// endDifferenceAfterMatch ends the quarantine of this member as soon as its state hash matches that of the majority again. The member
+// compares the hashes itself. It cannot rely on the leader, because a new leader knows of the mismatch only if an alarm was committed.
 func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
 	d := &n.service.difference
 	var index uint64

@@ -7,19 +7,20 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants limit what a transaction that claims or moves a job may contain in addition to the job.
+// Even at its memory limit, a member accepts transactions that claim or move a queue job. These constants limit how much extra data
+// such a transaction may contain.
 const (
 	// jobOverhead is the number of bytes that a transaction may add to a queue job, to store the worker's name and why the job has
 	// failed.
 	jobOverhead = 4 << 10
-	// jobKeyCopies is the number of keys that a transaction on a queue job may contain in addition to the job. It is used to compute a
-	// size limit, in which each key counts with the length of the key that marks the job as claimed.
+	// jobKeyCopies is used to estimate the total size of the keys in a queue worker's transaction. The estimate is jobKeyCopies times
+	// the length of the key that marks the job as claimed.
 	jobKeyCopies = 16
 )
 
-// jobMemory reports whether the transaction t claims, delays or moves an existing job of a coord.Queue. If so, it also returns
-// the bytes of memory that t occupies until the next compaction. A member accepts such transactions even at its memory limit,
-// because workers need them to finish and delete jobs.
+// jobMemory returns how many bytes of memory a queue transaction needs until the next compaction. ok is false unless t claims, delays
+// or moves an existing job of a coord.Queue. Such transactions are accepted even at the memory limit, so that workers can still empty
+// the queue.
 func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	comparesClaim := len(t.Compare) > 0 && bytes.Contains(t.Compare[0].Key, []byte(queuekey.Claims))
 	if !comparesClaim || hasPut(&kv.Txn{Success: t.Failure}) {
@@ -52,8 +53,8 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	return 0, false
 }
 
-// replacesClaim reports whether t only overwrites the key that marks a queue job as claimed. This is the key in the first comparison
-// of t, and the comparison must require that the key exists.
+// replacesClaim reports whether t only overwrites the claim key of a queue job. Such a transaction checks in its first comparison that
+// the key exists, and then puts that key.
 func replacesClaim(t *kv.Txn) bool {
 	held := &t.Compare[0]
 	exists := held.Target == kv.CompareCreate && held.Relation == kv.Equal && held.Number > 0

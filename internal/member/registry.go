@@ -44,9 +44,9 @@ func (h RegistryHost) ListenAddrs() (addrs []string) {
 	return append(addrs, h.cfg.PeerAddr)
 }
 
-// HasRegistryKeys reports whether a key with the prefix [Config.RegistryPrefix] exists or has been
-// written. The first channel is closed when such a key is first written. The second channel is
-// closed when a snapshot replaces the state.
+// HasRegistryKeys reports whether the service registry is in use: a key under [Config.RegistryPrefix] exists or has been written. Call
+// it again when one of the channels is closed. The first closes at the first write of such a key, the second when a snapshot is
+// installed.
 func (h RegistryHost) HasRegistryKeys() (exists bool, written, replaced <-chan struct{}) {
 	// Get the channels before the read, so that no change is missed.
 	written = h.machine.PrefixWritten()
@@ -69,7 +69,7 @@ func (h RegistryHost) IsExpiry(rev kv.Revision) bool { return h.machine.IsExpiry
 // RevisionAt returns the latest revision that is known to have existed at the cluster time t.
 func (h RegistryHost) RevisionAt(t kv.Time) kv.Revision { return h.machine.RevisionAt(t) }
 
-// MemberLevel returns the lowest feature level of the programs of all members that have started.
+// MemberLevel returns the highest feature level that all members support. Members that have never started do not count.
 func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel() }
 
 // Txn runs a transaction for the service registry. The cluster itself, and not a client, is recorded as the author of the changes.

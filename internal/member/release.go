@@ -30,8 +30,8 @@ func WithRelease(ctx context.Context, domain string) context.Context {
 // podHost matches the host name of a pod of any Helm release. The capturing group is the ordinal number of the pod.
 var podHost = regexp.MustCompile(`[-a-z0-9]+-(\d+)\.[-a-z0-9]+-headless\.[-a-z0-9]+\.svc\b`)
 
-// ownAddr rewrites an address or URL that names a pod of any Helm release, so that it names the pod of the release r with the
-// same ordinal number.
+// ownAddr rewrites a pod's address or URL so that it points into the Helm release r. The pod's number is kept: pod 2 of another release
+// becomes pod 2 of r.
 func (r release) ownAddr(addr string) string {
 	if r == "" {
 		return addr
@@ -83,7 +83,10 @@ func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 	return n.cfg.release.withOwnClientAddrs(members), err
 }
 
-// Follow yields the membership of the cluster after each change. All client addresses in it name pods of this member's own Helm release.
+// Follow yields the cluster's membership after each change.
+//
+// In Kubernetes, the data may have been copied from another Helm release, together with that release's client addresses. Follow
+// therefore rewrites the client addresses to point to this release.
 func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 	return func(yield func(kv.MembershipView) bool) {
 		for view := range n.Reporter.Follow(ctx) {

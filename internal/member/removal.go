@@ -28,7 +28,8 @@ var errIncompleteRemoval = &kv.Error{
 		"keep this member running until it ends by itself, because the others may still need its vote",
 }
 
-// endWhenRemoved returns an error when the removal of this member is complete.
+// endWhenRemoved waits until this member has been removed from the cluster, and then returns the error that stops the member. It
+// returns nil if ctx ends first.
 func (n *Node) endWhenRemoved(ctx context.Context) error {
 	away := absence{node: n}
 	for {
@@ -52,9 +53,8 @@ func (n *Node) isRemoved() bool {
 	return n.machine.Removed(n.id) || n.closing.removal.Load() != nil || len(n.rejections()) > 0
 }
 
-// awaitRemoval waits until a remaining member has confirmed that the removal of this member is complete. This member must not
-// stop permanently before that, because voters that restart with the previous configuration could need its vote for a
-// majority.
+// awaitRemoval waits until another member confirms that this member's removal is complete. Until then, this member must not stop
+// permanently. Other voters could still restart with the old configuration, and need its vote for a majority.
 func (n *Node) awaitRemoval(ctx context.Context) error {
 	var pause time.Duration
 	for !n.confirmRemoval(ctx) {
@@ -109,9 +109,8 @@ func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) 
 	return removalResponse{}
 }
 
-// serveRemoval tells the requester whether a member was removed from the cluster, and why. It responds with [machine.NotRemoved] until
-// the removal is complete. A removal is complete when a majority of the voters in the new configuration has stored that the removal is
-// committed.
+// serveRemoval tells the requester whether a member was removed from the cluster, and why. It answers [machine.NotRemoved] until the
+// removal is durable: a majority of the remaining voters must have a commit index on disk that covers it.
 func (n *Node) serveRemoval(ctx context.Context, r removalRequest) (removalResponse, error) {
 	cause := n.machine.RemovalOf(r.Member)
 	commit := n.replica.Status().Commit // includes the removal; the applied index of the replica may not include it yet

@@ -11,8 +11,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkRules checks the transaction t against the schemas and quotas. The result must be proposed together with t. size is the
-// size of t in bytes. If t writes to a prefix with a quota, and that prefix is written too fast, checkRules delays t.
+// checkRules checks the transaction t against the schemas and quotas. The caller must include the result in the Raft proposal for t.
+// size is the size of t in bytes.
+//
+// checkRules can block, because it limits the write rate of each prefix that has a quota.
 func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Check, error) {
 	check := n.rules.Check(ctx, t)
 	prefix := n.machine.QuotaOf(t)
@@ -43,9 +45,10 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op stores optional text for a job of a queue: why the job has failed, or the name of the worker that
-// claims it. Workers omit this text when the quota is full, because it could fill the reserved space that they need to empty the queue.
-// The worker's name counts too, because a failure reason can later take its space.
+// storesReason reports whether op stores optional text for a queue job: a failure reason or a worker's name. A name is treated like a
+// reason, because a reason can later overwrite it.
+//
+// When the queue's quota is full, workers omit such text. They have only a small reserve of space, and need it to finish jobs.
 func storesReason(op kv.Op) bool {
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0

@@ -140,8 +140,8 @@ func (n *Node) reloadSecret() (changed bool, err error) {
 var errRetiredSecret = kv.Errorf(kv.FailedPrecondition, "the cluster has replaced the secret of this member, and a removed machine may "+
 	"know it; give this member the current keys, for example with a new join token")
 
-// checkSecret returns an error if the cluster has retired the secret that this member uses. It examines only the first of the member's
-// secrets. The others may be retired, because members still accept the old secret while it is being replaced.
+// checkSecret returns an error if a key rotation has retired this member's cluster secret. During a rotation, a member has several
+// secrets, so that it can still accept the old one. Only the first secret is checked.
 func (n *Node) checkSecret() error {
 	if n.keys != nil && slices.Contains(n.machine.RetiredKeys(), n.keys.Fingerprint()) {
 		return errRetiredSecret

@@ -64,7 +64,7 @@ func (n *Node) ChangeSettings(ctx context.Context, edit func(*Settings)) error {
 	})
 }
 
-// settingsChange checks s, and returns a change of all settings.
+// settingsChange validates s, and converts it to a change that overwrites every cluster setting.
 func (n *Node) settingsChange(s Settings) (change machine.SettingsChange, err error) {
 	if err := validateHistory(s.Retention, s.HistoryBytes); err != nil {
 		return change, err
@@ -138,9 +138,8 @@ func (n *Node) followSettings(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()
 		if enable := n.machine.Settings().LeaderReads; enable != leaseEnabled {
-			// With read leases, a member promises not to vote for some time, and it must keep this
-			// promise after a restart. member.json records that such a promise may exist. The file
-			// is therefore written before read leases are enabled, and after they are disabled.
+			// A read lease is a promise not to vote for some time, even after a restart. A flag in member.json must therefore be set
+			// whenever such a promise may exist. Set the flag before enabling read leases, and clear it only after disabling them.
 			if !enable {
 				n.replica.SetReadLease(false)
 				select { // an earlier promise is valid for an election timeout

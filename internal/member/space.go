@@ -20,9 +20,10 @@ var errNoDescriptors = kv.WithNextStep(
 	kv.Errorf(kv.ResourceExhausted, "the process of this member has too many open files, so nothing was written"),
 	"close some files of the process, or raise its limit of open files (ulimit -n, LimitNOFILE)")
 
-// checkSpace rejects a transaction with a put if the disk is full or the memory limit is reached.
-// Deletes, compaction and lease expiry still work, because the log reserves disk space for them. If
-// the transaction uploads large values, the method beginUpload checks the memory limit instead.
+// checkSpace rejects a transaction with a put if the disk is full or the memory limit is reached. Deletes, compaction and lease expiry
+// still work, because the log reserves disk space for them.
+//
+// Large values are sent in separate log entries; [Node.beginUpload] checks the memory for those.
 func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	if !hasPut(t) {
 		return nil
@@ -88,9 +89,8 @@ func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 	return isRegistered || isRetained
 }
 
-// admit returns an error if there is not enough free memory for a write that adds size bytes. The callback reserve requests
-// the memory from the memory monitor, and can fail with [kv.ErrNoMemory]. Clients do not retry after that error. If another
-// member could accept the write, admit therefore returns errLacksMemory instead.
+// admit reserves memory for a write of the given size by calling reserve(). If memory is short, it returns one of two errors. After
+// errLacksMemory, the client can try another member. After [kv.ErrNoMemory], it should not retry.
 func (n *Node) admit(size int64, reserve func() error) error {
 	if n.replica.Paused() {
 		return errLacksMemory

@@ -35,10 +35,11 @@ type startup struct {
 	peers *peerHandler
 	facts start.Facts
 
-	// These errors contain the details for the fields Identity, OtherOwner, Damage and Answer of [start.Facts], in this order.
+	// These errors explain the problems that are recorded in [start.Facts]. For example, damageErr explains Facts.Damage, and ownerErr
+	// explains Facts.OtherOwner.
 	identityErr, ownerErr, damageErr, answerErr error
-	// answerAddrs contains the peer addresses of the other members. They come from the response to the question whether this member may
-	// discard its damaged data.
+	// answerAddrs contains the peer addresses of the other members. This member receives them when it asks for permission to discard
+	// its damaged data.
 	answerAddrs []string
 }
 
@@ -122,7 +123,7 @@ func (s *startup) cause(state start.State) error {
 	case start.Removed:
 		return n.removedError()
 	case start.RemovedWhileAbsent:
-		// Do not return ErrRemovedWhileAbsent here, because the caller would then repeat a start that cannot succeed.
+		// Wrap ErrRemoved, not ErrRemovedWhileAbsent. The latter makes the caller start the member again, which cannot succeed here.
 		return kv.Errorf(kv.FailedPrecondition, "%w while it was absent; with the cluster name or the list of peers, it joins again", ErrRemoved)
 	case start.OtherOwner:
 		return s.ownerErr
@@ -137,15 +138,15 @@ func (s *startup) cause(state start.State) error {
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
 	case start.LostEntries:
-		// Include only the text of ErrLostEntries, and do not wrap that error. A program that finds it with errors.Is opens the member
-		// again. [startup.refusal] wraps it only if another attempt can succeed.
+		// Do not wrap ErrLostEntries with %w here. Applications react to that error by restarting the member. [startup.refusal] wraps
+		// it later, but only if a restart can help.
 		return n.dataLossError(fmt.Errorf("an earlier start has found that the %v, so this member must not vote again", ErrLostEntries))
 	}
 	return s.damageErr
 }
 
-// refusal returns the error for a start that is refused. If the member has asked the other members to replace its damaged
-// data, the error also says why that has not happened.
+// refusal returns the error that explains why the member refuses to start. A member can often replace damaged data with a copy from the
+// cluster. If that repair was considered and rejected, the error includes the reason.
 func (s *startup) refusal(state start.State) error {
 	cause := s.cause(state)
 	switch s.facts.Answer {

@@ -118,8 +118,8 @@ func (n *Node) leaveOnClose() error {
 	return fmt.Errorf("leave the cluster: %w", err)
 }
 
-// storeCommitIndex is the last write of a clean stop. With the stored index, the next start applies all committed changes of
-// the membership without a leader. A failure loses nothing: the next start is like one after a crash.
+// storeCommitIndex saves the commit index as the last write of a clean shutdown. After a restart, the member can then apply all
+// committed membership changes without a leader. A failed write is harmless: the member starts as it would after a crash.
 func (n *Node) storeCommitIndex() {
 	if n.closing.killed.Load() || n.closing.failed != nil {
 		return

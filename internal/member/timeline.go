@@ -14,9 +14,9 @@ import (
 // maxTimelineTerms is the number of terms that a timeline retains.
 const maxTimelineTerms = 64
 
-// timeline finds the revision that was current a given duration ago, measured in real time. The cluster time alone is not sufficient for
-// this, because it stops between the last log entry of one Raft term and the start of the next term. The timeline wraps the state
-// machine, and measures these pauses with the local clock as entries are applied.
+// timeline answers questions such as "which revision was current five minutes ago?". The cluster time alone cannot tell, because it
+// stands still from the last entry of a Raft term until the next term. A timeline wraps the state machine, and measures these pauses
+// with the local clock.
 type timeline struct {
 	replica.Machine
 
@@ -25,11 +25,11 @@ type timeline struct {
 	currentTerm func() uint64
 	opened      time.Time
 
-	// caughtUp becomes true with the first linearizable read. Log entries that are applied before that may have been written
-	// long ago, so their arrival says nothing about the current cluster time.
+	// caughtUp becomes true at the first linearizable read. Until then, the member may be applying old log entries, whose timestamps do
+	// not show the current cluster time.
 	caughtUp atomic.Bool
 
-	// last is the last entry. Only the goroutine that applies entries uses it.
+	// last is the position of the last applied log entry. Only the goroutine that applies entries uses it.
 	last replica.Position
 
 	mu    sync.Mutex
@@ -38,11 +38,12 @@ type timeline struct {
 
 // termClock describes the cluster time during one term.
 type termClock struct {
-	// start is the cluster time just before the first entry that this member has applied in the Raft term. The field revision
-	// is the store's revision at the same point.
+	// The fields start and revision are the cluster time and the store revision at the beginning of the term. They are taken just
+	// before this member first applies an entry in the term.
 	start    kv.Time
 	revision kv.Revision
-	// offset is the local time minus the cluster time, for the entry that arrived with the least delay.
+	// offset is the local time minus the cluster time. It is measured from the timestamps of arriving log entries. Any delay of an
+	// entry makes the measurement too large, so the smallest one is kept.
 	offset   kv.Time
 	measured bool // offset is valid
 }
@@ -86,7 +87,8 @@ func (l *timeline) record(at replica.Position) {
 	} else if at.Now == last.Now {
 		return
 	}
-	// Only an entry that was just written shows how the cluster time relates to the local clock.
+	// Skip old entries, for example while this member catches up. Their timestamps are in the past, and would give a wrong offset
+	// between the cluster time and the local clock.
 	if at.Now == 0 || !l.caughtUp.Load() || at.Term != l.currentTerm() {
 		return
 	}
@@ -99,8 +101,8 @@ func (l *timeline) record(at replica.Position) {
 	}
 }
 
-// revisionAt returns the revision that the store had at a past moment, or 0 if it is unknown or compacted. The caller computes t by
-// subtracting the elapsed real time from the current cluster time.
+// revisionAt returns the revision that was current at a past moment, or 0 if it is unknown or compacted. For "five minutes ago" in real
+// time, pass the current cluster time minus five minutes.
 func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	term, t, known := l.find(t)
 	rev := l.state.RevisionAt(t)
@@ -118,9 +120,11 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find returns the Raft term that contains the past moment t, and the cluster time at this moment. The cluster time does not advance
-// between two terms; for a moment in such a pause, find returns the start of the later term. If the result known is false, the moment is
-// before the returned term, and the returned time is only a lower bound.
+// find returns the Raft term and the cluster time of the past moment t; see [timeline.revisionAt]. A moment between two terms maps to
+// the start of the later term.
+//
+// The boolean is false if the clock measurements do not reach back far enough. The moment then precedes the returned term, and the
+// returned time is a lower bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

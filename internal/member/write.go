@@ -137,9 +137,8 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	}
 	measuresResult := t.Reserve != nil && returnsKeys(t)
 	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
-	// Check the permissions before the transaction is proposed. Two preparatory steps read keys without a permission check: computing
-	// the size of the result, and registering service instances. A caller without permission could otherwise learn something about these
-	// keys.
+	// Two steps below read keys without checking permissions: measuring the result, and registering service instances. So check the
+	// permissions now. Otherwise, an unauthorized caller could learn something about these keys.
 	if measuresResult || registers {
 		if err := n.authorizeEarly(ctx, t); err != nil {
 			return kv.TxnResult{}, err

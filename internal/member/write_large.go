@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// minStagedValue is the minimum size in bytes of a value that is uploaded separately, before the
-// large transaction that contains it.
+// minStagedValue is a size in bytes. In a large transaction, values of at least this size are uploaded in advance, in separate log
+// entries.
 const minStagedValue = 32 << 10
 
 // largeTxn runs a transaction with large values. It first uploads these values in pieces, one log
@@ -89,8 +89,8 @@ const (
 	compactPoll    = 10 * time.Millisecond
 )
 
-// beginUpload reserves memory for large values with a total of size bytes, or returns an error if too little is free. After success,
-// the caller must release the memory with EndUpload.
+// beginUpload reserves memory for writing large values. The argument is their total size in bytes. It returns an error if too little
+// memory is free. After success, the caller must release the memory with EndUpload.
 func (n *Node) beginUpload(ctx context.Context, size int64) error {
 	needed := 2 * size // see memlimit.Monitor.BeginUpload
 	return n.admit(needed, func() error { return n.reserveUpload(ctx, size) })
@@ -99,8 +99,8 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 // reserveUpload reserves memory for large values. If the history of old revisions leaves too little
 // free memory, reserveUpload first compacts the history.
 func (n *Node) reserveUpload(ctx context.Context, size int64) error {
-	// Read the size of the revision history before calling BeginUpload. Otherwise a concurrent compaction could shrink the history after
-	// BeginUpload has counted it as used memory, and the variable reclaimable would be too low.
+	// Measure the memory that a compaction can free. This must precede BeginUpload, because a concurrent compaction may run right after
+	// BeginUpload fails. A measurement at that point would find nothing to free, although there is room now.
 	retain := n.memory.MinHistory()
 	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
 	err := n.memory.BeginUpload(ctx, size)

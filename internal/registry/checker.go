@@ -38,19 +38,17 @@ const (
 	mostProbes          = 1024
 )
 
-// maxProbes returns how many health checks may run at once. The limit applies separately to failing
-// instances and to healthy instances, so that timeouts of failing instances do not delay the other
-// checks.
+// maxProbes returns how many health checks may run at once. Failing and healthy instances each have this limit, so that timeouts do not
+// delay the checks of healthy instances.
 //
-// Each check uses a file descriptor. The result is at least fewestProbes. That many descriptors are
-// available, because the server reserves descriptors that client connections cannot use.
+// Each check needs a file descriptor. The minimum, fewestProbes, is always safe, because the server does not let clients use all
+// descriptors.
 func maxProbes() int {
 	return min(max(resources.DescriptorLimit()/descriptorsPerProbe, fewestProbes), mostProbes)
 }
 
-// checker runs the health checks that are assigned to this member. While the cluster has health
-// checks, it stores a [servicekey.Checker] key that announces this member. That key has the same lease
-// as the keys in which this member stores its check results.
+// checker runs the health checks that are assigned to this member. While any health checks exist, it announces itself to the other
+// members with a [servicekey.Checker] key. This key and the keys with its results share one lease.
 type checker struct {
 	member           Member
 	mirror           *mirror
@@ -174,9 +172,8 @@ func (c *checker) setActive(active bool) {
 	}
 }
 
-// update stops the health checks that have changed or were assigned to other members. It returns
-// the checks to start and the number of checks in the cluster. The result listed is true if the
-// [servicekey.Checker] key of this member exists.
+// update stops the health checks that have changed or now belong to other members. It returns the checks to start, and the total number
+// of checks in the cluster. The last result says whether this member is registered to run checks; see [servicekey.Checker].
 func (c *checker) update(running map[servicekey.Ref]runningCheck) (start map[servicekey.Ref]kv.KeyValue, checks int, listed bool) {
 	m := c.mirror
 	m.mu.Lock()
@@ -236,7 +233,7 @@ func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValu
 	}
 }
 
-// isNew reports whether the health checks of the members have not yet determined if an instance is up or down.
+// isNew reports whether a service instance still lacks a health check result, so that it is neither up nor down.
 func (c *checker) isNew(ref servicekey.Ref) bool {
 	c.mirror.mu.RLock()
 	defer c.mirror.mu.RUnlock()
@@ -334,9 +331,9 @@ type thresholds struct {
 	isNew               bool          // the instance has not been up yet, so one failure marks it as down
 }
 
-// setDisabled records whether the instance is disabled for maintenance. It is called after each run of the health check. A disabled
-// instance is expected to be down, so this time must not lead to its removal (see [service.Check.RemoveAfter]). Therefore setDisabled
-// resets t.downSince until the first run after the instance is enabled again.
+// setDisabled records whether the instance is disabled for maintenance. It is called after each health check. Downtime during
+// maintenance is expected, and must not count towards [service.Check.RemoveAfter]. So setDisabled resets t.downSince if the instance is
+// disabled now, or was at the previous check.
 func (t *thresholds) setDisabled(disabled bool) {
 	if disabled || t.disabled {
 		t.downSince = time.Now()
@@ -361,9 +358,8 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// A new instance counts as down after one failed health check, while other instances need DownAfter failures. An instance is
-		// removed when it has been down for the duration RemoveAfter. Move downSince forward by the time that the additional failures
-		// would have taken, so that a program that starts slowly is not removed sooner than other instances.
+		// Give a new service instance as much time before its removal as any other. It counts as down after one failed health check,
+		// whereas others get DownAfter checks. Add the time of the skipped checks to downSince, where the removal timer starts.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}

@@ -8,11 +8,12 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// expiryWindow is how long each member remembers that the lease of an instance has expired, while no [servicekey.Crash] key records this
-// yet. If the leader changes in this time, the new leader can still write the key.
+// expiryWindow is how long each member remembers that the lease of a service instance has expired. The leader records such an expiry in
+// a [servicekey.Crash] key. If the leader fails first, its successor can still write the key within this time.
 const expiryWindow = time.Minute
 
-// crashes contains what the leader needs to write and delete the keys of the kind [servicekey.Crash].
+// crashes tracks the service instances that have ended without deregistering. The leader stores a copy of each in a [servicekey.Crash]
+// key, and deletes it later.
 type crashes struct {
 	unrecorded map[servicekey.Ref]expiry
 	stored     map[servicekey.Ref]crashKey
@@ -27,13 +28,13 @@ type expiry struct {
 
 type crashKey struct {
 	revision kv.Revision
-	// obsolete is true if the instance has registered again after the crash, even if it has stopped since. The leader then
-	// deletes the crash key.
+	// obsolete is true if the service instance has registered again after the crash. The leader then deletes the key that records the
+	// crash, even if the instance has stopped again since.
 	obsolete bool
 }
 
-// instanceWritten updates the information about crashes after the key of a service instance was written or deleted. before is the previous
-// instance, or the zero value if it was missing or invalid. The caller holds m.mu.
+// instanceWritten updates the crash tracking after the key of a service instance was written or deleted. An expired key counts as a
+// crash. The second argument is the key's previous content, or zero if that was missing or invalid. The caller holds m.mu.
 func (m *mirror) instanceWritten(ref servicekey.Ref, before service.Instance, exists bool) {
 	delete(m.crashes.unrecorded, ref)
 	stored, isStored := m.crashes.stored[ref]
@@ -49,7 +50,8 @@ func (m *mirror) instanceWritten(ref servicekey.Ref, before service.Instance, ex
 	}
 }
 
-// setCrashKey applies a change of a crash key. The caller holds m.mu.
+// setCrashKey updates the mirror after a [servicekey.Crash] key was written or deleted. Such a key records that the lease of a service
+// instance has expired. The caller holds m.mu.
 func (m *mirror) setCrashKey(ref servicekey.Ref, k kv.KeyValue) {
 	if k.ModRevision == 0 {
 		delete(m.crashes.stored, ref)
@@ -61,12 +63,12 @@ func (m *mirror) setCrashKey(ref servicekey.Ref, k kv.KeyValue) {
 	mark(m.forSupervisor, ref)
 }
 
-// planCrash returns the operation that writes or deletes the [servicekey.Crash] key of an instance, if one is needed. The caller holds
-// m.mu.
+// planCrash returns the operation that records the crash of a service instance, or deletes an obsolete crash record; see
+// [servicekey.Crash]. It returns nil if there is nothing to do. The caller holds m.mu.
 func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	stored := m.crashes.stored[ref]
-	// Change the crash key only if nobody else has written it in the meantime. The process that supervises the crashed program may have
-	// stored the reason for the crash there, and this reason must not be overwritten.
+	// Do not overwrite a concurrent write to the key that records the crash. The supervisor of the crashed process may just have stored
+	// the reason there.
 	notReplaced := unchanged(ref.CrashKey(), stored.revision)
 	e, expired := m.crashes.unrecorded[ref]
 	switch {
@@ -84,15 +86,15 @@ func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	return nil
 }
 
-// isRecent reports whether an expiry happened within expiryWindow. It checks the cluster time as well as the local time,
-// because a restarted member applies old expiries again, which gives them a recent local time.
+// isRecent reports whether a service instance expired at most expiryWindow ago. It checks both the local clock and the cluster time. By
+// the local clock alone, old expiries would look new when a restarted member replays its log.
 func (m *mirror) isRecent(e expiry) bool {
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(expiryWindow.Milliseconds()))
 	return time.Since(e.at) <= expiryWindow && e.revision > oldest
 }
 
-// markAllCrashes queues every crashed instance for the supervisor, which then writes or deletes its crash key if needed. The caller holds
-// m.mu.
+// markAllCrashes queues all crashed service instances for the supervisor loop, which creates or deletes their crash records in the
+// store. The caller holds m.mu.
 func (m *mirror) markAllCrashes() {
 	for ref := range m.crashes.unrecorded { // the order has no effect
 		mark(m.forSupervisor, ref)

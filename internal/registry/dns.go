@@ -30,22 +30,21 @@ type dnsAnswer struct {
 }
 
 const (
-	// After a service has changed, its cached DNS answer stays in use until the answer has a
-	// minimum age. This age is reusePerInstance multiplied by the number of instances. Otherwise, a
-	// large service with frequent changes would need a new answer for every query.
+	// reusePerInstance limits how often the DNS answer of a changing service is rebuilt. An answer with n instances is reused for at
+	// least n*reusePerInstance. Otherwise, a large service with frequent changes would need a new answer for every query.
 	reusePerInstance = 2 * time.Microsecond
-	// retainDelay is how long members wait for the leader to store copies of the last healthy
-	// instances after a mass failure (see failureWindow). During this time, each member answers DNS
-	// queries from its own list of these instances.
+	// retainDelay applies when many instances of a service fail at once; see failureWindow. DNS then keeps returning the instances that
+	// were last healthy. The leader needs some time to store that list. Meanwhile, for up to retainDelay, each member uses its own
+	// list.
 	retainDelay = time.Second
 )
 
-// Initialized reports whether the member has applied the log up to the point at which it joined the cluster, and whether the
-// mirror has read this state.
+// Initialized reports whether the data for DNS responses is available. The member must have applied the log up to its own join. The
+// service keys, if any, must also have been loaded into the in-memory mirror.
 func (d dnsSource) Initialized() bool {
 	status := d.member.Status()
-	// A member that has applied only log entry 1 may not have joined the cluster yet, because each initial member creates this entry
-	// without contacting the others. The exception is a restored cluster, in which this entry already contains keys.
+	// Each initial member creates log entry 1 on its own, so applying it does not prove that the member has joined the cluster. Wait
+	// for a later entry, unless the store already has keys, as after a restore.
 	if status.Applied <= 1 && status.Revision <= 1 {
 		return false
 	}

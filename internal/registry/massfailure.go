@@ -16,8 +16,8 @@ import (
 const (
 	minInstances  = 5
 	failureWindow = 10 * time.Second
-	// retainTTL is the TTL of the copies of instances that clients receive during a mass failure. The copies must be gone after five
-	// minutes. The TTL is shorter than that, because a key can expire a little late.
+	// retainTTL is how long clients still receive failed service instances after a mass failure. The limit is five minutes. The TTL is
+	// slightly shorter, because a key can expire late.
 	retainTTL = 5*time.Minute - 10*time.Second
 )
 
@@ -34,8 +34,8 @@ type failures struct {
 	byID  map[string]*failure // the entries of queue whose instances have not recovered
 
 	retained map[string]bool // the IDs of the keys of the kind servicekey.Retained
-	// deregistered contains the instances that clients have removed. The copies that were stored
-	// for these instances during a mass failure are deleted.
+	// deregistered contains the service instances that clients have removed on purpose. When many instances fail at once, the registry
+	// saves copies to keep them listed. The copies of deregistered instances must be deleted.
 	deregistered map[string]bool
 }
 
@@ -91,14 +91,14 @@ func (s *serviceState) isMassFailure() bool {
 	if failed == 0 {
 		return false
 	}
-	// Use the number of healthy instances at the time of the last failure, if it is higher than the current number. Otherwise,
-	// deregistering healthy instances would raise the share of failed instances, and could be mistaken for a mass failure.
+	// Use the number of healthy service instances at the last failure, if it was higher than now. Otherwise, deregistering healthy
+	// instances could make the failed ones a majority, which would look like a mass failure.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }
 
-// isRetained reports whether clients receive a failed instance because of a mass failure, or soon will. Such an instance is
-// not removed after [service.Check.RemoveAfter]. The caller holds m.mu.
+// isRetained reports whether clients still receive a failed service instance, or soon will again. The registry keeps failed instances
+// if most instances of a service fail at once. [service.Check.RemoveAfter] does not apply to them. The caller holds m.mu.
 func (m *mirror) isRetained(ref servicekey.Ref) bool {
 	s := m.services[ref.Service]
 	return s != nil && (s.failures.retained[ref.ID] || s.failures.byID[ref.ID] != nil && s.isMassFailure())
@@ -111,22 +111,23 @@ func (m *mirror) forgetOld(s *serviceState) {
 	if !s.isMassFailure() {
 		return
 	}
-	// A restarted member replays its log, so old instance failures get a recent local time.
-	// Therefore, also check the age of each failure by the cluster time of its revision.
+	// Also drop the failures that are old in cluster time. The local clock is not enough: while a restarted member replays its log, old
+	// failures seem to have just happened.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(failureWindow.Milliseconds()))
 	s.failures.forget(func(f *failure) bool { return f.revision <= oldest })
 }
 
-// retention contains the operations that store or delete the copies of the instances of one
-// service. These copies exist only during a mass failure.
+// retention contains the writes that create or delete the saved copies of a service's instances. The copies keep failed instances
+// visible during a mass failure; see [service.Service.MassFailure].
 type retention struct {
 	ops           []kv.Op
 	starts, ends  bool // whether the operations start or end a mass failure
 	failed, total int  // the numbers of instances when the mass failure starts
 }
 
-// planRetention returns the operations that store or delete the copies of a service's instances that clients receive during a mass failure.
-// m.mu must be held.
+// planRetention handles a mass failure, in which most instances of a service fail at once. It returns puts that save copies of the
+// healthy and the recently failed instances, so that clients still find them. Once copies are no longer needed, it returns deletes for
+// them. m.mu must be held.
 func (m *mirror) planRetention(name string) (r retention) {
 	s := m.services[name]
 	if s == nil {
@@ -172,8 +173,8 @@ func (m *mirror) lastHealthy(name string) (all []service.Instance) {
 	return all
 }
 
-// forgetFailures removes old instance failures. It also removes the services that have no
-// instances, failures or retained copies left. m.mu must be held.
+// forgetFailures forgets old failures of service instances. It also forgets each service that has no instances, no recent failures, and
+// no failed instances that clients still receive. m.mu must be held.
 func (m *mirror) forgetFailures() {
 	for name, s := range m.services { // the order has no effect
 		m.forgetOld(s)

@@ -37,9 +37,8 @@ type mirror struct {
 	// byAddress contains the number of instances per IP address and service. It is nil without a DNS server.
 	byAddress map[netip.Addr]map[string]int
 
-	// These maps contain the changed health checks and services that still have to be processed.
-	// forChecker is nil while the checker of this member is not running. forSupervisor and
-	// changedServices are nil on a follower.
+	// These three maps list the changed health checks and services that still need processing. forChecker is nil while this member's
+	// [checker] is not running. forSupervisor and changedServices are nil unless this member is the leader.
 	forChecker, forSupervisor map[servicekey.Ref]bool
 	changedServices           map[string]bool
 }

@@ -25,7 +25,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Member is the member on which a registry runs. Its methods are safe for concurrent use.
+// Member is what the service registry needs from the member that runs it. Its methods are safe for concurrent use.
 type Member interface {
 	kv.Store
 	Status() kv.Status
@@ -46,8 +46,9 @@ type Member interface {
 	LocalMembers() []kv.Member
 	// ListenAddrs returns the addresses on which the member listens for other members.
 	ListenAddrs() []string
-	// HasRegistryKeys reports whether a key with the prefix [servicekey.Root] exists or has existed. It
-	// also returns two channels. When one of them is closed, the result may have changed.
+	// HasRegistryKeys reports whether a key under [servicekey.Root] exists, or was written since this member started. The answer can
+	// change when one of the returned channels is closed. The first channel signals the first write of such a key. The second signals
+	// that a snapshot has replaced the state.
 	HasRegistryKeys() (exists bool, written, replaced <-chan struct{})
 	// IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
 	IsExpiry(kv.Revision) bool
@@ -73,8 +74,8 @@ type dnsServer interface {
 	Run(ctx context.Context) error
 }
 
-// SetDNS enables the DNS server. Only this method refers to the code of the server, so the linker
-// omits that code if a program does not call it.
+// SetDNS enables the DNS server. No other code refers to the server's implementation. The linker can therefore omit it from programs
+// that never call SetDNS.
 func (c *Config) SetDNS(dns *dnsapi.Config) {
 	c.DNS = dns
 	c.listenDNS = func(cfg dnsapi.Config, source dnsapi.Source) (dnsServer, error) {
@@ -195,8 +196,8 @@ const retryPause = 200 * time.Millisecond
 // follow updates the mirror until ctx ends.
 func (r *Registry) follow(ctx context.Context) {
 	keys := keymirror.Prefix(servicekey.Root, kv.Eventual)
-	// Disable progress notifications, so that an idle member does not wake up. They only help to resume a watch, and a watch on
-	// the local member is not resumed.
+	// Disable progress notifications, because they would wake up an idle member. They only help to resume a broken watch, and this
+	// local watch is never resumed.
 	keys.Watch.Progress = 0
 	for logged := false; ; logged = true {
 		first := true

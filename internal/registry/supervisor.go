@@ -14,16 +14,17 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// supervisor runs on the leader. It writes the health state of instances, stores copies of
-// instances during a mass failure and after an expiry, and deletes obsolete keys. It does not record which keys it has
-// processed, so the supervisor of a new leader examines all keys.
+// supervisor maintains the service registry on the leader. It writes the health state of service instances, and deletes obsolete keys.
+// It saves a copy of an instance that expires, or that fails together with most others of its service. The supervisor does not store
+// its progress, so a new leader examines all keys.
 type supervisor struct {
 	member Member
 	mirror *mirror
 	log    *slog.Logger
 }
 
-// followLeadership enables the supervisor while this member is the leader, until ctx ends.
+// followLeadership turns the maintenance of the service registry on when this member becomes the leader, and off when it steps down. It
+// runs until ctx ends.
 func (s *supervisor) followLeadership(ctx context.Context) {
 	m := s.mirror
 	for view := range s.member.Follow(ctx) {
@@ -99,9 +100,8 @@ func (s *supervisor) step(ctx context.Context) error {
 	return err
 }
 
-// retain stores the copies of instances when a mass failure starts, and deletes copies that are no
-// longer needed. It combines the writes for all services, because one network failure affects many
-// services.
+// retain stores copies of a service's instances when most of them fail at once, so that clients still receive them. It also deletes
+// copies that are no longer needed. The writes for all services are combined, because one network failure affects many services.
 func (s *supervisor) retain(ctx context.Context, retentions map[string]retention) error {
 	var ops, puts []kv.Op
 	for _, r := range retentions { // the order has no effect
@@ -123,8 +123,8 @@ func (s *supervisor) retain(ctx context.Context, retentions map[string]retention
 			s.log.Info("the mass failure of a service has ended", "service", name)
 		}
 	}
-	// Wait until the mirror, the in-memory copy of the registry's keys, contains the instance copies that were just stored. Otherwise the
-	// supervisor would not see these copies. It could then write them again, or conclude that the mass failure has ended.
+	// Wait until the in-memory copy of the registry (s.mirror) contains the keys that were just written. Otherwise the supervisor could
+	// write them again, or wrongly conclude that the mass failure has ended.
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	for len(puts) > 0 && s.mirror.currentRevision() < rev && retry.Sleep(ctx, time.Millisecond) {

@@ -51,15 +51,15 @@ func (m *mirror) assigned(ref servicekey.Ref) []string {
 	return ids[:checkersPerCheck]
 }
 
-// decide returns the state of an instance on which a majority of the votes agree. The argument
-// checkers is the number of members that run the health check; the majority must be more than half
-// of this number. Without a majority, the current state remains.
+// decide computes the health state of a service instance from the results (votes) of the members that check it. checkers is the number
+// of these members. The state changes only if more than half of them agree.
 func decide(current servicekey.HealthValue, votes []vote, checkers int) (next servicekey.HealthValue, remove bool) {
 	counts, removals, reason := map[service.State]int{}, 0, ""
 	for _, v := range votes {
 		counts[v.State]++
 		removals += count(v.Remove)
-		// If a member still reports the failure reason that is already stored, keep this reason, so that watches receive no needless event.
+		// Members can report different reasons for a failure. Prefer the reason that is already stored, to avoid a needless watch
+		// event.
 		if v.State == service.Down && (reason == "" || v.Reason == current.Reason) {
 			reason = v.Reason
 		}
@@ -89,7 +89,8 @@ func (m *mirror) planCheck(ref servicekey.Ref) (ops []kv.Op) {
 	if s := m.services[ref.Service]; s != nil {
 		created = s.created[ref.ID]
 	}
-	// A health check key older than the instance key belongs to an earlier instance with this ID.
+	// A health check is invalid if it was stored before the service instance was registered. It is left over from an earlier instance
+	// with the same ID.
 	valid := created != 0 && c.check.ModRevision >= created
 	assigned := m.assigned(ref)
 	var votes []vote
@@ -145,9 +146,8 @@ func failingSince(current, next servicekey.HealthValue) int64 {
 	return current.Since
 }
 
-// putHealth returns the operation that stores the result of a health check. It returns no operation if the health key is up to date: the
-// key already has this value, and its ModRevision is at least the argument since. For a disabled instance without a health check, pass
-// the zero value as the result.
+// putHealth returns the operation that stores the health check result of a service instance. It returns nil if the stored result is
+// equal and has a ModRevision >= since. For a disabled instance without a health check, pass a zero result.
 func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue, since kv.Revision) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
 	if c.maintenance.ModRevision != 0 {

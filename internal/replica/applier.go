@@ -25,7 +25,8 @@ type Applier struct {
 
 // Result contains the results of a [Group] of commands, or the result of a configuration change.
 type Result struct {
-	// Seq is the sequence number of the [Group], or the ID of the configuration change.
+	// Seq identifies the proposal that has this result. It is the sequence number of a [Group] of commands, or the ID of a
+	// configuration change.
 	Seq uint64
 	// Index is the index of the log entry.
 	Index uint64
@@ -57,9 +58,8 @@ func (a *Applier) Snapshot() SnapshotInfo {
 	return SnapshotInfo{Index: a.index, Term: a.term, Time: a.time}
 }
 
-// Apply executes the entries of t. It calls the function resolve with the results of
-// each [Group] and each configuration change that this process has proposed. After an
-// error, the member must stop, because it cannot execute a committed entry.
+// Apply executes the log entries of t. The callback receives the results of this process's own proposals: batches of commands ([Group])
+// and configuration changes. After an error, the member must stop, because it cannot execute a committed entry.
 func (a *Applier) Apply(t Task, resolve func(Result)) (Applied, error) {
 	done := Applied{Index: a.index}
 	for i, e := range t.Entries {

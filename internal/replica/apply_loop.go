@@ -12,9 +12,10 @@ type applyWork struct {
 	queued time.Time // zero if times are not recorded
 }
 
-// runTasks executes the tasks for the state machine until the replica stops. While there are no
-// tasks, it calls Machine.Maintain: repeatedly until nothing is left to clean up, and then once per
-// second, because running reads can delay the cleanup.
+// runTasks executes the queued tasks for the state machine until the replica stops.
+//
+// While the queue is empty, it lets the state machine clean up (Machine.Maintain). Running reads can block a part of that work, so it
+// is retried every second.
 func (r *Replica) runTasks() error {
 	idle := wakeup.After(time.Second)
 	more := true // the machine has more to clean up
@@ -94,9 +95,8 @@ type changeResult struct {
 	value any
 }
 
-// respondToChanges returns the results of configuration changes to their callers. The
-// core must receive InputApplied first. Otherwise, it could reject the caller's next
-// change with ErrChangePending.
+// respondToChanges returns the results of configuration changes to their callers. Call it only after sending InputApplied to the
+// [Core]. Until then, the Core considers the change pending, and could reject the caller's next one with ErrChangePending.
 func (r *Replica) respondToChanges() {
 	for _, c := range r.changes {
 		r.proposals.resolveChange(c.id, c.value, nil)

@@ -22,7 +22,7 @@ func BootstrapSnapshot(cluster uint64, voters []uint64) (SnapshotMeta, error) {
 	return SnapshotMeta{Index: 1, Term: 1, ConfState: data, Cluster: cluster}, nil
 }
 
-// BootstrapBatch is the first batch in the log of an initial member.
+// BootstrapBatch returns the first write to the Raft log of each member that forms a new cluster.
 func BootstrapBatch() Batch {
 	return Batch{State: HardState{Term: 1, Commit: 1}, Snapshot: LogPosition{Index: 1, Term: 1}, Reset: true}
 }

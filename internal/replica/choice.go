@@ -23,7 +23,7 @@ type Stored struct {
 type Choice struct {
 	// Snapshot is the snapshot that ChooseSnapshot has loaded. Its index is 0 if none was loaded.
 	Snapshot SnapshotMeta
-	// ReplacesLog is true if the log does not contain the last entry of Snapshot. No entry of the log may then be applied.
+	// ReplacesLog is true if the log must be ignored, because it does not contain the last entry that the snapshot covers.
 	ReplacesLog bool
 	// Commit and Last are the indexes of the last committed entry and the last entry. Both are at least Snapshot.Index.
 	Commit, Last uint64
@@ -107,8 +107,8 @@ func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
 	return c, s.missingSnapshot(failed)
 }
 
-// commitInLog returns the highest index that the log shows to be committed, but at most the last index of the log. Entries before the
-// first index count as committed, because compaction removes only committed entries.
+// commitInLog returns the commit index that is stored in the log, limited to the range [FirstIndex-1, LastIndex]. The lower bound is
+// safe, because compaction removes only committed entries.
 func commitInLog(log LogReader) uint64 {
 	return min(max(log.State().Commit, log.FirstIndex()-1), log.LastIndex())
 }
@@ -136,18 +136,17 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// The snapshot conflicts with the log in two cases. In the first, the snapshot's last entry differs from the committed entry at the
-	// same index. In the second, the snapshot's term is lower than the term of the last committed entry, which is impossible within one
-	// Raft log. Loading a snapshot with such a lower term would undo a recovery of the cluster, and all later writes.
+	// The snapshot's last entry is not in the log. Reject the snapshot if it contradicts the committed entries: either its index is
+	// already committed, or its term is lower than that of the last committed entry. Loading it would undo a disaster recovery and all
+	// later writes.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
 	}
 	return afterLog, nil
 }
 
-// missingSnapshot returns the error for a log that cannot be used, because no snapshot that fits the log could be loaded. The parameter
-// failed contains the errors from loading the snapshots. The result wraps these errors, so that the caller can tell damaged data from
-// other causes. A lack of memory or file descriptors, for example, is no reason to discard the data.
+// missingSnapshot returns the error for a log without a usable snapshot. It wraps the given errors from loading the snapshots, so that
+// the caller can tell whether the data is damaged. A lack of memory or file descriptors, for example, is no reason to discard the data.
 func (s Stored) missingSnapshot(failed error) error {
 	first, last := s.Log.FirstIndex(), s.Log.LastIndex()
 	switch {
@@ -169,9 +168,10 @@ func (s Stored) checkLogEnd(c Choice) error {
 	case state.Commit > last:
 		return mismatch("the log ends at entry %d, but entry %d was committed", last, state.Commit)
 	case c.ReplacesLog && isOnlyVoter(s.ID, c.Snapshot):
-		// The log ends before the snapshot. Because this member is the only voter, it has taken the snapshot itself, so the log must have
-		// lost entries. With several voters, a short log is no error: the member may have received the snapshot from the leader, and
-		// crashed before it reset its log.
+		// The log ends before the snapshot. A sole voter takes its snapshots itself, so its log must have lost entries.
+		//
+		// With several voters, this state is legal. A follower can crash after it stores the leader's snapshot, but before it resets
+		// its log.
 		return mismatch("the log ends at entry %d, and lacks the last entry of this member's own snapshot %d", last, c.Snapshot.Index)
 	}
 	return nil

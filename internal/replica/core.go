@@ -152,7 +152,7 @@ func (c *Core) startRaft() (err error) {
 		PreVote:            true,
 		CheckQuorum:        true,
 		StepDownOnRemoval:  true,
-		// The core forwards proposals to the leader itself. It ensures that the leader accepts each
+		// The raft library must not forward proposals, because [Core] does that itself. Core ensures that the leader accepts each
 		// proposal at most once, and only in the term in which it was sent.
 		DisableProposalForwarding: true,
 		ReadOnlyOption:            raft.ReadOnlySafe,
@@ -227,9 +227,9 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// Tell the flow control for proposals (c.flow) the new commit index now. ReadyForGroup can then accept the leader's own commands
-	// before the method Take proposes the commands that followers have forwarded. Otherwise, the leader's own commands would not get into
-	// any log entry for as long as the followers keep forwarding.
+	// Commands forwarded by followers must not starve the leader's own commands. The number of uncommitted proposals is limited, and
+	// each commit frees capacity. Report commits now, so that the leader's commands get that capacity before [Core.Take] gives it to
+	// forwarded commands.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}
@@ -263,9 +263,8 @@ func (c *Core) Take() Output {
 	return out
 }
 
-// advance sets the time and checks all timeouts. If the process was paused, the timers count only
-// about one heartbeat interval of the pause. The pause therefore does not start a campaign before
-// this member has processed the messages that arrived in the meantime.
+// advance sets the time and checks all timeouts. If the process was paused, the timers advance by only about one heartbeat interval.
+// Otherwise the member would start an election before it has read the messages that arrived during the pause.
 func (c *Core) advance(now int64) {
 	c.now = max(c.now, now)
 	tick := int64(c.options.TickInterval)
@@ -430,8 +429,8 @@ func (c *Core) observeTermCommit() {
 	}
 }
 
-// updateLeadership updates three things in c.state: the time since which this member is the leader, the values from which the cluster
-// time is computed, and the Raft configuration.
+// updateLeadership records in c.state since when this member has been the leader. It also copies the cluster clock and the Raft
+// configuration to c.state.
 func (c *Core) updateLeadership() {
 	if !c.isLeader() || c.state.Applied < c.termStart {
 		c.state.LeaderSince = 0

@@ -2,8 +2,8 @@ package replica
 
 import "go.etcd.io/raft/v3/raftpb"
 
-// sentAppend contains the fields Term and Index of the last MsgApp with entries that the leader has sent to a follower, until the
-// follower acknowledges that message.
+// sentAppend identifies the last non-empty MsgApp that the leader has sent to a follower. The leader keeps it until the follower
+// acknowledges the message, to avoid sending the same entries twice.
 type sentAppend struct{ term, index uint64 }
 
 // omitRepeatedEntries removes the entries from a MsgApp that starts at the same position as the previous one.
@@ -23,9 +23,11 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 	c.appends[m.GetTo()] = position
 }
 
-// appendAnswered processes a MsgAppResp. If the follower has acknowledged the last MsgApp, the leader may again send entries at the log
-// position of that message; see omitRepeatedEntries. A rejection does not allow this, because the follower may reject every empty
-// MsgApp, and the leader would resend the entries each time. After a rejection, raft tries another log position anyway.
+// appendAnswered processes a MsgAppResp. If the follower has accepted the last MsgApp, the leader forgets that message, so
+// omitRepeatedEntries allows its entries again.
+//
+// After a rejection, the leader still remembers the message. Otherwise, each repeated rejection would cause another copy of the
+// entries. Raft tries another log position anyway.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
 	if !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index {

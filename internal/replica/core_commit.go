@@ -27,8 +27,8 @@ type commitMessages struct {
 	delayed []*raftpb.Message // at most one per follower
 	sendAt  int64             // time at which the delayed messages are sent, or 0
 
-	// lastCommit is the time of the last commit message (a MsgApp that carries only a new commit index). sequential is true if a client
-	// seems to send one write after another: the last MsgApp with entries came less than commitDelay/2 after a commit message.
+	// These fields detect a client that sends each write right after the previous one has committed. lastCommit is the time of the last
+	// MsgApp that carried only a commit index. "sequential" is true if new entries followed it within commitDelay/2.
 	lastCommit int64
 	sequential bool
 	// forwardedUntil is the end of the forwardingTime.
@@ -48,8 +48,8 @@ func (c *Core) delayAppend(m *raftpb.Message) bool {
 		return false
 	}
 	s.lastCommit = c.now
-	// Do not delay the message during a configuration change. The change may remove a member, which
-	// must learn of the commit before the leader closes the connection to it.
+	// During a membership change, send the new commit index at once. A removed member must learn that its removal is committed before
+	// the leader closes the connection.
 	changeInProgress := c.state.Applied < c.conf.lastChange
 	followerWaits := c.now < s.forwardedUntil
 	if !s.sequential || followerWaits || changeInProgress {

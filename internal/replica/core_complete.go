@@ -12,12 +12,12 @@ import (
 // The members exchange their progress in two fields that raft leaves unused. In a heartbeat response, Commit is the commit index on
 // the follower's disk. In a heartbeat, Index is State.Complete of the leader. Both are at least 1; older versions of Concord send 0.
 
-// olderStoreTime is the number of heartbeat intervals after which the leader assumes that a follower with an older version of Concord
-// has written a new commit index to disk. Such a follower starts the write after one interval, and does not report when it is done.
+// olderStoreTime is for followers with an older Concord version, which never confirm that they have saved a commit index. The leader
+// assumes that they have done so after this many heartbeat intervals. They start the write after one interval.
 const olderStoreTime = 3
 
-// addCompletion adds a log index to the heartbeat or heartbeat response m, from which the receiver learns whether a configuration
-// change is complete. In a heartbeat, this index is [State.Complete]. In a response, it is the commit index on this member's disk.
+// addCompletion extends the heartbeat or heartbeat response m, so that members learn when a membership change is complete. A follower
+// adds the commit index that it has saved on disk. The leader adds [State.Complete].
 func (c *Core) addCompletion(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeat {
 		m.Index = new(max(c.state.Complete, 1))
@@ -44,8 +44,8 @@ func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 	}
 }
 
-// recordCompletion learns from the leader's heartbeat m up to which index the configuration changes are complete; see
-// [State.Complete].
+// recordCompletion records which membership changes are complete; see [State.Complete]. The leader sends this information as a log
+// index in its heartbeat m.
 func (c *Core) recordCompletion(m *raftpb.Message) {
 	switch {
 	case m.GetIndex() != 0:
@@ -65,8 +65,8 @@ func (c *Core) updateCompletion() {
 	}
 }
 
-// isConfigurationStored reports whether the current configuration is not a joint one, and a majority of its voters would restart with
-// it, because they have written its commit index to disk.
+// isConfigurationStored reports whether a majority of the voters would still use the current Raft configuration after a restart. A
+// voter does so if the commit index on its disk has reached the configuration's log entry. The result is false during joint consensus.
 func (c *Core) isConfigurationStored() bool {
 	return !c.conf.isJoint() && uint64(c.conf.voters.CommittedIndex(storedCommits{c})) >= c.conf.index
 }

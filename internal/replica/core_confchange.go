@@ -113,9 +113,8 @@ func (c *Core) failLocalChange(id uint64, err error) {
 	}
 }
 
-// localChangesApplied completes this member's configuration change requests after an entry of the
-// given term was applied. The requests in ids were applied. Other requests from earlier terms fail,
-// because they can no longer be committed.
+// localChangesApplied updates this member's pending configuration changes after a log entry of the given term was applied. It removes
+// the changes in ids, which were applied. It fails the remaining changes from earlier terms, because they can no longer be committed.
 func (c *Core) localChangesApplied(ids []uint64, term uint64) {
 	c.conf.local = slices.DeleteFunc(c.conf.local, func(l localChange) bool {
 		applied := slices.Contains(ids, l.id)
@@ -201,9 +200,10 @@ func (c *Core) isConfirmed(p *changeProposal) bool {
 	return p.testIndex != 0 && len(voters)-missing > len(voters)/2
 }
 
-// checkMajorityAfter returns an error if the configuration change cc would leave the cluster without a working majority of voters. It
-// checks only changes that remove or demote a voter. Without a working majority, the cluster could commit nothing more, not even a change
-// that undoes cc. Raft has no such check. The leader must make it, because the member that requests cc could miss concurrent changes.
+// checkMajorityAfter rejects the removal or demotion of a voter if no working majority would remain. The cluster could then commit
+// nothing, not even a change that undoes cc. Raft itself has no such check.
+//
+// The check must run on the leader, because the requesting member may not know of concurrent membership changes.
 func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	voters, takesVote := c.votersAfter(cc)
 	if !takesVote {
@@ -211,14 +211,14 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	}
 	d := c.detector
 	majorityStores := len(filter(voters, d.storesInTime)) > len(voters)/2
-	// If the cluster already has no majority of working voters that can all reach each other, allow a configuration change that does
-	// not make this worse, because a repair can need several changes.
+	// The margin is the number of voters that can still fail without a loss of the majority. Normally it must be at least 0 after the
+	// change. If it is already negative, it only must not get worse, because a repair can take several changes.
 	requiredMargin := min(0, d.margin(c.conf.state.GetVoters()))
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// Return ErrChangePending, so that the caller retries, if a majority of the voters of the new configuration may be running. These
-	// voters may only need more time: after a start or an election, they must first connect and test their connections.
+	// Ask the caller to retry if a majority of the future voters may be running. They may only need more time: after a start or an
+	// election, they must first open and test their connections.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending
@@ -275,9 +275,9 @@ func (c *Core) proposeChange() {
 	p.stepped = true
 }
 
-// retryLeaveJoint appends an empty entry if an idle leader is in a joint configuration. raft proposes to leave that configuration
-// whenever an entry is applied, but drops that proposal during a leadership transfer. If the transfer then failed, all further changes
-// would wait for the next write.
+// retryLeaveJoint keeps an idle leader from staying in a joint configuration, which would block further membership changes. raft tries
+// to leave that configuration only when an entry is applied. An attempt during a leadership transfer is dropped. retryLeaveJoint
+// appends an empty entry to trigger a new attempt.
 func (c *Core) retryLeaveJoint() {
 	if !c.conf.isJoint() || !c.isLeader() || c.conf.transferring {
 		return
@@ -294,9 +294,8 @@ func (c *Core) retryLeaveJoint() {
 // index from a refused vote; see addAppliedEntry.
 func (c *Core) isLosingVote() bool { return c.conf.takesOwnVote && c.state.Applied < c.conf.lastChange }
 
-// checkProposedChange is called after entries were appended to the log. It fails the proposed
-// configuration change if raft has received the change but has not appended it. In that case, raft
-// has refused the change and appended an empty entry instead.
+// checkProposedChange detects that raft has refused a proposed configuration change, and fails that proposal. raft refuses a change by
+// appending an empty entry in its place. Call checkProposedChange after entries were appended to the log.
 func (c *Core) checkProposedChange() {
 	if c.conf.proposal != nil && c.conf.proposal.stepped {
 		c.failPendingChange(ErrChangePending)

@@ -18,8 +18,8 @@ type configuration struct {
 	members []uint64 // voters and learners, sorted
 	index   uint64   // of the change or the snapshot that contains this configuration
 	setAt   int64    // when this member switched to it
-	// complete is a log index up to which all configuration changes are known to be complete, as [State.Complete] defines it. It can
-	// exceed the applied index.
+	// complete is a log index up to which all membership changes are known to be finished and durable; see [State.Complete]. It can be
+	// higher than the applied index.
 	complete uint64
 	// local contains the configuration changes that were requested on this member and
 	// are not applied yet.

@@ -119,15 +119,14 @@ type peerHealth struct {
 // suspended. The clock of the field realAt keeps running.
 type contact struct{ at, realAt int64 }
 
-// lagMeter measures for how long an index of a member, such as its acknowledged or applied index, has been behind the commit index. It
-// is not enough to check that the index rises, because the commit index can rise faster.
+// lagMeter measures, as a duration, how far a member's acknowledged or applied index lags behind the commit index. A rising index alone
+// does not show that the member keeps up, because the commit index can rise faster.
 type lagMeter struct {
-	// target is a past value of the commit index, which the measured index of the member must reach. targetAt is the time at which the
-	// commit index had this value. Both fields stay unchanged until the measured index reaches target.
+	// target is the commit index that the member must reach next. targetAt is when this index was sampled. The next sample is taken
+	// only after the member has reached target.
 	target   uint64
 	targetAt int64
-	// currentAsOf is the latest time up to which the member is known to have caught up: its acknowledged or applied index includes all
-	// entries that were committed by that time.
+	// currentAsOf is a timestamp. The member is known to have caught up with all entries that were committed until then.
 	currentAsOf int64
 }
 
@@ -195,8 +194,8 @@ func (d *detector) timeouts(n int64) int64 { return n * int64(d.electionTimeout)
 // within reports whether the given timestamp is less than n election timeouts old. The timestamp is on the same clock as d.now.
 func (d *detector) within(n, since int64) bool { return d.now-since < d.timeouts(n) }
 
-// faultOf is the definition of a working member: the result is NoFault if the member works. Only the leader can call it,
-// because only the leader receives acknowledgements.
+// faultOf returns why a member does not work, or NoFault if it works. Only the leader can call it, because only the leader receives
+// acknowledgements.
 func (d *detector) faultOf(id uint64) Fault {
 	if id == d.id {
 		return d.self.report.fault
@@ -224,9 +223,8 @@ func (d *detector) faultOf(id uint64) Fault {
 // works reports whether a member has no fault. Only the leader can call it.
 func (d *detector) works(id uint64) bool { return d.faultOf(id) == NoFault }
 
-// responds reports whether any message has arrived from a member within the last two election timeouts ([workLimit]). Messages that
-// arrive within one heartbeat interval after the connection was closed do not count, because the member probably sent them before the
-// connection was closed.
+// responds reports whether a message from the member has arrived within two election timeouts ([workLimit]). After a connection closes,
+// old messages may still arrive. A message therefore counts only if it arrives at least one heartbeat interval after the close.
 func (d *detector) responds(id uint64) bool {
 	last, ok := d.contacts[id]
 	if !ok || !d.within(workLimit, last.at) {
@@ -235,9 +233,11 @@ func (d *detector) responds(id uint64) bool {
 	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
 }
 
-// storesInTime reports whether a member has stored the entries that this leader had committed two election timeouts ago ([workLimit]).
-// If this process was suspended for that long, the result is false until the member's next message, because the member may have stopped
-// in the meantime.
+// storesInTime reports whether a member keeps up with the log. Let T be two election timeouts ([workLimit]). The member must have
+// stored all entries that were committed T ago.
+//
+// Also, its last message must be younger than T. This age includes any time in which the leader's process was suspended, because the
+// member may have stopped during that time.
 func (d *detector) storesInTime(id uint64) bool {
 	if id == d.id {
 		return true
@@ -273,7 +273,7 @@ func (d *detector) declinesVote(id uint64) bool {
 	return notice.fault != NoFault || notice.departure != Staying
 }
 
-// departureOf returns whether a member has announced that it stays, stops or leaves the cluster. The last announcement remains valid
+// departureOf returns what a member has last announced: that it stays, stops, or leaves the cluster. The announcement remains valid
 // after the member has stopped.
 func (d *detector) departureOf(id uint64) Departure {
 	p := d.peer(id)
@@ -289,16 +289,15 @@ func (d *detector) departureOf(id uint64) Departure {
 	}
 }
 
-// hasRecentMessage reports whether a member has sent a message within the last election timeout. A pause of this process
-// counts towards that time, because the member may have stopped during the pause.
+// hasRecentMessage reports whether the given member has sent a message within the last election timeout. Time in which this process was
+// suspended counts too, because that member may have stopped during the suspension.
 func (d *detector) hasRecentMessage(id uint64) bool {
 	last, ok := d.contacts[id]
 	return ok && d.realNow-last.realAt < d.timeouts(1)
 }
 
-// silentFor returns the time since the last message from a member. Before this member became leader, the others sent their messages to
-// the previous leader, so their silence at that time proves nothing. The result is therefore limited to the time since this member
-// became leader, or to the election timeout if that is longer.
+// silentFor returns the time since the last message from the given member. The result is capped at this member's time as leader,
+// because earlier messages went to the old leader. The cap is never less than one election timeout.
 func (d *detector) silentFor(id uint64) time.Duration {
 	silent := int64(math.MaxInt64)
 	if last, ok := d.contacts[id]; ok {
@@ -322,8 +321,8 @@ func (d *detector) absentFor(id uint64) time.Duration {
 	return time.Duration(d.now - r.at)
 }
 
-// isPresent reports whether a member responds, or has been failing for less than an election timeout and so may still respond. Only
-// the leader can call it.
+// isPresent reports whether a member may still be running. That is the case if it responds, or if it failed less than one election
+// timeout ago. Only the leader can call isPresent.
 func (d *detector) isPresent(id uint64) bool {
 	return id == d.id || d.responds(id) || d.failedFor(id) < d.electionTimeout
 }
@@ -331,9 +330,8 @@ func (d *detector) isPresent(id uint64) bool {
 // isNewLeader reports whether this leader has had its role for less than an election timeout.
 func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
 
-// othersAreSlow reports whether a different leader would also have to wait for a busy voter, such as one with slow log writes. Two
-// conditions must hold. At least one other voter is busy. Also, the other voters that are present and not busy are too few for a majority.
-// Changing the leader would then only add an election to the overload.
+// othersAreSlow reports whether the followers are so overloaded, for example by slow disks, that an election would only add load. This
+// is the case if at least one other voter is overloaded, and the healthy followers alone are no majority.
 func (d *detector) othersAreSlow() bool {
 	busy, ready := 0, 0
 	for _, id := range d.roster.voters {

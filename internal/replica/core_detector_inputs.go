@@ -14,8 +14,8 @@ func (d *detector) setTime(now, paused int64) {
 	d.now = now - paused
 }
 
-// setRoster stores the members of a new Raft configuration, and deletes the records of all processes that are not members. A new
-// member is recorded as if its last message had arrived one election timeout ago.
+// setRoster updates the failure detector for a new Raft configuration. The detector forgets all non-members. For a new member, it
+// assumes that the last message arrived one election timeout ago.
 func (d *detector) setRoster(r roster) {
 	d.roster = r
 	old := d.contacts

@@ -6,9 +6,11 @@ import "slices"
 // clique is a set of voters in which every pair has a link. Members do not relay entries or commands, so a client can write only
 // through a member that has a link to the leader.
 
-// isOlderProgram reports whether a member seems to run a version of Concord before 0.4.0: it sends messages, but has sent no health
-// notice or health report for two election timeouts ([workLimit]). The failure detector assumes that the connections of such members
-// work, because otherwise these members would all count as failed during an upgrade.
+// isOlderProgram reports whether a member seems to run a Concord version before 0.4.0. Such a member sends messages, but no health
+// information for two election timeouts ([workLimit]).
+//
+// The failure detector assumes that the connections of such a member work. Otherwise, all old members would count as failed during an
+// upgrade.
 func (d *detector) isOlderProgram(id uint64) bool {
 	p := d.peer(id)
 	if id == d.id || !d.responds(id) {
@@ -30,7 +32,8 @@ func (d *detector) reportOf(id uint64) *report {
 	return nil
 }
 
-// linked reports whether large messages pass between two members in both directions.
+// linked reports whether the members a and b can send large messages to each other. It assumes that they can if one of them runs an
+// older version of Concord.
 func (d *detector) linked(a, b uint64) bool {
 	if a == b {
 		return true
@@ -68,9 +71,9 @@ func (d *detector) reachesMajority() bool {
 // too low.
 const exactCliques = 9
 
-// largestClique returns the size of the largest subset of ids in which every two members are linked. It picks the voter with the
-// fewest links, and recursively tries two cases: the subset excludes this voter, or it contains only voters that are linked to this
-// voter.
+// largestClique returns the size of the largest set of voters in ids that are all connected to each other. It recurses on the voter
+// with the fewest connections: once without that voter, and once with only its neighbors. With more than exactCliques voters, the
+// result can be too low.
 func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	var worst uint64 // the voter with the fewest links
 	neighbors := ids // of worst
@@ -91,17 +94,19 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	return size
 }
 
-// margin returns how many voters could fail before no majority remains. It counts only the largest set of working voters that can all
-// exchange large messages with each other, without the voters that have announced that they will stop. The result is negative if this
-// set is already smaller than a majority. Only the leader can call margin.
+// margin returns how many more voters can fail before the majority is lost. It is negative if the majority is already lost.
+//
+// A voter counts only if it works and has not announced a stop. All counted voters must also be able to exchange large messages with
+// each other. Only the leader can call margin.
 func (d *detector) margin(voters []uint64) int {
 	dependable := filter(voters, func(id uint64) bool { return d.works(id) && d.departureOf(id) != Stopping })
 	majority := len(voters)/2 + 1
 	return largestClique(dependable, d.linked) - majority
 }
 
-// tolerance returns how many voters can fail while the others can still commit entries; see [Peers.Tolerance]. The argument stuck is
-// [State.Stuck]. In a joint configuration, the result is the lower of the numbers for the previous and the new voters.
+// tolerance returns how many voters can fail without stopping commits; see [Peers.Tolerance]. It returns -1 if no majority stores
+// entries in time, or if this member makes no progress ([State.Stuck]). A joint configuration has two sets of voters, and the weaker
+// set decides.
 func (d *detector) tolerance(stuck bool) int {
 	tolerance := len(d.roster.members)
 	storesEntries := func(id uint64) bool { return d.storesInTime(id) && d.faultOf(id) != FaultNoDirectory }
@@ -113,18 +118,18 @@ func (d *detector) tolerance(stuck bool) int {
 		if stuck || !majorityStores {
 			return -1
 		}
-		// d.margin can be negative although this leader still commits entries. Use 0 in that case, because a negative tolerance would
-		// wrongly report that the cluster has lost its majority.
+		// A majority still stores entries, so do not let the result drop below 0. A negative result would mean that the cluster has
+		// lost its majority.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
 	}
 	return tolerance
 }
 
-// grade says how well a voter would serve as the leader. A higher grade is better.
+// grade rates a voter as a possible leader; higher is better.
 //
-// Two voters are linked if they can exchange large messages. A majority clique is a majority of the voters in which every pair is linked.
-// With up to seven voters, each member of such a clique is linked to a voter with the highest grade. A voter with the highest grade
-// therefore becomes the leader after at most two leadership transfers.
+// With up to seven voters, a best voter becomes the leader after at most two leadership transfers. To see why, take a majority whose
+// voters can all exchange large messages with each other. Each of them can also exchange large messages with a voter of the highest
+// grade.
 type grade int64
 
 const (
@@ -134,7 +139,7 @@ const (
 	gradeReachesAll                    // it is linked to all members of every such majority, so their clients can write
 )
 
-// gradeOf returns the grade of a voter. Only the leader can call it.
+// gradeOf rates how well a voter could lead, based on its health and its connections to the other voters. Only the leader may call it.
 func (d *detector) gradeOf(id uint64) grade {
 	if !d.works(id) {
 		return gradeFailing

@@ -21,7 +21,7 @@ type ownHealth struct {
 	largeMessageAt int64    // when this member last sent or received a message that is larger than a normal probe
 }
 
-// ownFacts is the state of this member that the core passes to the failure detector for each health check.
+// ownFacts describes the Raft state and the memory state of this member. The failure detector receives it for each health check.
 type ownFacts struct {
 	leader                     uint64 // 0 if none is known
 	isLeader                   bool
@@ -57,8 +57,8 @@ func (d *detector) observeWrite(duration time.Duration) (stalled bool) {
 // taskApplied records that the state machine has finished a task.
 func (d *detector) taskApplied() { d.self.appliedAt = d.now }
 
-// observeSize records the size of a sent or received message. After a large message, this member sends larger probes for some time,
-// because a network can deliver probes of the normal size and still lose jumbo frames.
+// observeSize records the size of a sent or received message. After a large message, the failure detector tests the network with larger
+// probe messages for some time. Normal probes would not detect a network that loses only jumbo frames.
 func (d *detector) observeSize(bytes int) {
 	if bytes > probeBytes {
 		d.self.largeMessageAt = d.now
@@ -68,8 +68,7 @@ func (d *detector) observeSize(bytes int) {
 // checkSoon makes a check due.
 func (d *detector) checkSoon() { d.nextCheckAt = never }
 
-// sendSoon schedules an immediate health check, after which this member sends the three messages of the failure detector (notice, ping
-// and probe) to the other members.
+// sendSoon makes the failure detector's next health check, and its next messages to the other members, due immediately.
 func (d *detector) sendSoon() {
 	d.nextCheckAt = never
 	d.nextSendAt = never
@@ -135,8 +134,7 @@ func (d *detector) findOwnFault(f ownFacts) Fault {
 	if f.isLeader && d.within(applyLimit, d.self.appliedAt) {
 		return NoFault
 	}
-	// Report a fault if this member is far behind in applying entries, because it can then serve no client, even if it stores the
-	// entries.
+	// A member that is far behind in applying entries cannot serve clients. This counts as a fault, even if its log is up to date.
 	if f.replaying || !d.within(applyLimit, d.self.applied.currentAsOf) {
 		return FaultApply
 	}
@@ -151,15 +149,16 @@ func (d *detector) checkIncomingLinks() {
 		if d.receivesAllFrom(id) {
 			r.receivesFrom = append(r.receivesFrom, id)
 		}
-		// Keep sending large probes while they fail to pass to or from a responding member. Smaller probes could pass, and would hide
-		// the fault.
+		// The member responds, but large messages are lost in at least one direction. Keep sending large health probes. Small probes
+		// could get through and hide this fault.
 		if d.hadLargeMessage() && d.responds(id) && !d.linked(d.id, id) {
 			d.self.largeMessageAt = d.now
 		}
 	}
 }
 
-// receivesAllFrom reports whether the large test messages (probes) of a member arrive, and its channel for log entries is not blocked.
+// receivesAllFrom reports whether the link from a member works fully. The member's large test messages must arrive, and its channel for
+// log entries must not be blocked.
 func (d *detector) receivesAllFrom(id uint64) bool {
 	p := d.peer(id)
 	if !d.within(workLimit, p.probeAt) {
@@ -191,11 +190,10 @@ func (d *detector) externalFault() Fault { return d.self.externalFault }
 // isStuck returns [State.Stuck].
 func (d *detector) isStuck() bool { return !d.within(stuckLimit, d.self.appliedAt) }
 
-// nextProbes increments the number of this member's health report, and returns the two probe messages that carry the report.
+// nextProbes returns this member's next health messages: one for use between voters, and one for connections with a learner.
 //
-// Both probes also relay the reports of absent and stopping members, so that a later leader knows since when these members are absent.
-// The probe between two voters also relays the reports of all voters, so that the leader learns the state of voters that it cannot
-// reach directly.
+// Both include the last reports of absent and stopping members, so that a future leader knows how long they have been gone. The first
+// also includes the reports of all voters, so that the leader hears of voters that it cannot reach.
 func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
 	d.self.report.number++
 	size := probeBytes

@@ -9,24 +9,24 @@ import (
 // This file computes how long a leader waits before an optional leadership transfer: to a voter with a faster disk, or with a better
 // placement.
 
-// Durations for the wait before an optional leadership transfer to a voter; see [setbacks]. Each value is a number of election
-// timeouts.
+// These constants set the wait before a non-urgent leadership transfer to a voter. The wait grows each time that this voter fails as
+// leader; see [setbacks]. The unit is election timeouts.
 const (
 	firstPause    = 10 // the wait without setbacks; it doubles with each setback
 	maxPause      = 600
 	setbackMemory = 2 * maxPause // how long setbacks count; above maxPause, or a failing voter would return to firstPause
 )
 
-// setbacks counts how often a voter has lost the leadership, or has not taken it in a transfer. Without this count, a voter whose link
-// or disk fails again and again would get the leadership back each time, and each failure would cost an election. Every member keeps
-// these counts for all voters, so that the next leader has them too.
+// setbacks counts how often a voter has lost the leadership or failed to take it over. The count keeps an unreliable voter from getting
+// the leadership back again and again, which would cost an election each time. All members keep these counts, so that the next leader
+// has them too.
 type setbacks struct {
 	count  int64
 	lastAt int64
 }
 
-// addSetback records that a voter has lost the leadership without having announced its departure, or that a leadership transfer to it
-// has failed.
+// addSetback records that a voter has failed as a leader. Either it has lost the leadership without notice, or a leadership transfer to
+// it has failed.
 func (d *detector) addSetback(id uint64) {
 	count := d.recentSetbacks(id).count
 	d.peer(id).setbacks = setbacks{count: count + 1, lastAt: d.now}
@@ -40,8 +40,9 @@ func (d *detector) recentSetbacks(id uint64) setbacks {
 	return s
 }
 
-// remainingPause returns how long an optional leadership transfer to the voter id must still wait; see [Standing.Pause]. The wait
-// restarts with each term, so that the leadership cannot rotate quickly among voters that are slow only while they lead.
+// remainingPause returns how long the leader must still wait before a non-urgent leadership transfer to the given voter; see
+// [Standing.Pause]. Each new leader starts this wait from the beginning. Otherwise, in an overloaded cluster, each leader would look
+// slow and hand over at once.
 func (d *detector) remainingPause(id uint64) time.Duration {
 	s := d.recentSetbacks(id)
 	pause := backoff.Doubled(firstPause*d.electionTimeout, s.count, maxPause*d.electionTimeout)

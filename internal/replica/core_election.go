@@ -24,9 +24,8 @@ type election struct {
 	campaignAt int64
 	attempts   int
 
-	// lostLeader is the ID of the last leader if the connection to it was closed. Messages from
-	// that leader are ignored until the time lostUntil, because they were sent before the
-	// connection was closed.
+	// lostLeader is the ID of the leader whose connection was closed. Messages that it sent earlier may still arrive. They are ignored
+	// until the time lostUntil.
 	lostLeader uint64
 	lostUntil  int64
 
@@ -108,10 +107,9 @@ func (c *Core) peerUp(peer uint64) {
 	}
 }
 
-// peerDown is called when the connection to peer was closed. If peer is the leader, peerDown plans a campaign. The leader's process
-// has probably ended, so there is no need to wait for the election timeout. If the leader still runs, the members that are connected
-// to it ignore the pre-vote. If this member has promised to respect a read lease of the leader, it campaigns only after the lease has
-// expired.
+// peerDown handles a closed connection. If the peer is the leader, it has probably stopped, so this member campaigns without waiting
+// for the election timeout. It waits only until the leader's read lease expires. A false alarm is harmless: members that still reach
+// the leader ignore the pre-vote.
 func (c *Core) peerDown(peer uint64) {
 	c.detector.connectionClosed(peer)
 	c.observeRaft()
@@ -203,9 +201,10 @@ func (c *Core) wouldBeBadLeader() bool {
 	return !c.detector.ownCondition().eligible && c.detector.knowsEligibleVoter()
 }
 
-// planRetry schedules the next campaign, in case the current one does not succeed. The delay is long enough for members with slow
-// disks to write their votes. Voters that have split a vote retry in ID order, because random delays would often end in the same tick,
-// and split the vote again.
+// planRetry schedules the next campaign, in case this one fails. The delay doubles with each attempt, so that voters with slow disks
+// have time to save their votes.
+//
+// Voters retry in the order of their IDs. With random delays, two voters would often retry in the same tick, and split the vote again.
 func (c *Core) planRetry() {
 	c.election.attempts++
 	wait := int64(backoff.Doubled(c.options.HeartbeatInterval, int64(c.election.attempts), c.options.ElectionTimeout))
@@ -229,9 +228,8 @@ func (c *Core) replayDone() {
 	c.checkCampaign()
 }
 
-// checkLeader makes a learner or removed member forget a leader that has timed out.
-// Otherwise, calls on this member would wait for a dead leader forever. A voter forgets
-// the leader when it campaigns.
+// checkLeader makes a learner or removed member forget its leader after a timeout. Otherwise, its calls would wait for a dead leader
+// forever. Voters do not need this check, because they forget the leader when they start an election.
 func (c *Core) checkLeader() {
 	hasOtherLeader := c.state.Leader != raft.None && c.state.Leader != c.id
 	if hasOtherLeader && !c.conf.isVoter(c.id) && c.leaderTimedOut() {
@@ -285,7 +283,7 @@ func (c *Core) receiveTransfer(m transferMessage) {
 	}
 }
 
-// campaignTransfer is the context of raft's vote requests in a leadership transfer.
+// campaignTransfer is the value of Message.Context with which the raft library marks the vote requests of a leadership transfer.
 const campaignTransfer = "CampaignTransfer"
 
 // mayVote reports whether to process the vote request m, which has a higher term. The raft library

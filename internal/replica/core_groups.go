@@ -11,10 +11,9 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// groupQueue contains the groups of commands that this member has proposed and not yet applied,
-// ordered by sequence number. The groups in groups[:sent] were all sent to the same leader in the
-// same term; that leader can be this member. These groups are applied in order, but the last ones
-// can be lost when the leader changes.
+// groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet applied, oldest first. All batches in
+// groups[:sent] went to the leader of one term, which may be this member. Batches are applied in order: if a leader change loses one,
+// it also loses all that were sent after it.
 type groupQueue struct {
 	groups []*Group
 	sent   int
@@ -23,14 +22,14 @@ type groupQueue struct {
 	lastStream, streamTerm uint64
 	resendAt               int64  // when to ask the leader which group it expects
 	lastSeq                uint64 // sequence of the last accepted group
-	// lastAbandoned is the sequence number of the last group of commands whose result this member has stopped waiting for. The callers
-	// of such a group have received an error, but its commands may still be applied.
+	// lastAbandoned is the sequence number of the last batch of commands ([Group]) that this member has given up on. The callers have
+	// received an error, but the commands may still be applied.
 	lastAbandoned uint64
 }
 
-// maxGroupAge is the age at which a member stops forwarding a group of commands or appending it to the log. By then, the client may
-// have retried the commands at another member. The state machine can forget request IDs after five minutes, so it could execute a late
-// group a second time.
+// maxGroupAge is the maximum age at which a group of commands is still forwarded or appended to the log. The limit prevents duplicate
+// execution. The client may have retried old commands at another member, and the state machine can forget their request IDs after five
+// minutes.
 const maxGroupAge = time.Minute
 
 func (c *Core) isTooOld(g *Group) bool { return c.now-g.CreatedAt >= int64(maxGroupAge) }
@@ -89,9 +88,9 @@ func (c *Core) removeAppliedGroups(seqs []uint64) {
 	}
 }
 
-// requeueLostGroups is called after an entry of the given term was applied. Commands that were sent
-// in an earlier term and are still not applied can no longer be committed, so they are sent again.
-// A group whose RequiredTerm is an earlier term fails instead.
+// requeueLostGroups resends the commands that a leader change has lost. Call it after applying an entry of the given term. At that
+// point, unapplied commands that were sent in an earlier term can no longer be committed. Commands that are valid only in an earlier
+// term ([Group.RequiredTerm]) fail instead.
 func (c *Core) requeueLostGroups(term uint64) {
 	q := &c.queue
 	if q.sent == 0 || q.groups[0].sentTerm >= term {
@@ -138,8 +137,8 @@ func (c *Core) failGroup(i int, err error) {
 	c.queue.groups = append(c.queue.groups[:i:i], c.queue.groups[i+1:]...)
 }
 
-// ReadyForGroup reports whether the core would immediately send or append a group of commands of
-// this size. If not, the caller should add more commands to the group.
+// ReadyForGroup reports whether a batch of commands of this size could be appended to the log, or forwarded to the leader, right now.
+// If not, the caller should keep collecting commands.
 func (c *Core) ReadyForGroup(count int, bytes int64) bool {
 	if c.state.Leader == raft.None || c.state.DiskStalled {
 		return false
@@ -155,8 +154,8 @@ func (c *Core) ReadyForGroup(count int, bytes int64) bool {
 
 func (q *groupQueue) hasUnsent() bool { return len(q.groups) > q.sent }
 
-// mayForward reports whether this member can forward commands now: another member is the leader, and no commands that were sent in an
-// earlier term still have an unknown outcome.
+// mayForward reports whether this member can forward commands to a leader now. It must first know the outcome of all commands that it
+// has sent in earlier terms.
 func (c *Core) mayForward() bool {
 	return c.state.Leader != raft.None && !c.isLeader() && !c.awaitingOldTerm()
 }
@@ -193,8 +192,9 @@ func (c *Core) sendGroup(g *Group) {
 	c.sendPayload(c.state.Leader, transport.Append, m.encode())
 }
 
-// checkForwardedGroups asks the leader which group of commands it expects next, if no group was
-// applied for two heartbeat intervals. After the response, this member sends lost groups again.
+// checkForwardedGroups detects commands that were lost on their way to the leader. A follower forwards commands in numbered batches
+// ([Group]). If none was applied for two heartbeat intervals, the follower asks which number the leader expects next. After the
+// response, it resends the lost batches.
 func (c *Core) checkForwardedGroups() {
 	c.failOldUnsentGroups()
 	q := &c.queue
@@ -206,10 +206,9 @@ func (c *Core) checkForwardedGroups() {
 	c.sendPayload(c.state.Leader, transport.Append, question.encode())
 }
 
-// receiveForwardStatus processes the message in which the leader names the forwarded group of
-// commands that it expects next. This follower resends its groups, starting with that one. If the
-// leader expects groups that this follower no longer has, the follower first tells the leader to
-// skip them.
+// receiveForwardStatus resends forwarded commands that have not reached the leader. The leader's message names the next batch ([Group])
+// that it expects. This follower resends that batch and all later ones. It first tells the leader to skip any batches that can no
+// longer be resent.
 func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	isCurrent := from == c.state.Leader && m.term == c.state.Term && m.incarnation == c.incarnation
 	if !isCurrent || c.awaitingOldTerm() {

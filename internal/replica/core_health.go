@@ -56,8 +56,8 @@ func (c *Core) checkDisk() {
 // other learners.
 func (c *Core) sendHealth() {
 	notice := noticeMessage{condition: c.detector.ownCondition(), applied: c.state.Applied, memory: c.announcedMemory()}.encode()
-	// A member that is paused for lack of memory applies no configuration changes, so it may not know its leader as a voter. Send the
-	// notice to such a leader separately.
+	// A member that is out of memory applies no membership changes, so its voter list may lack the current leader. Send the health
+	// message to that leader anyway.
 	leader := c.state.Leader
 	if c.state.Paused && leader != raft.None && !c.conf.isVoter(leader) {
 		c.sendPayload(leader, transport.Control, notice)
@@ -112,8 +112,8 @@ func (c *Core) receiveHealth(from uint64, e envelope) error {
 	return nil
 }
 
-// recordAck tells the failure detector how much of the log a follower has stored. m is a response to a MsgApp or a heartbeat, which
-// raft has not processed yet.
+// recordAck tells the failure detector how much of the log a follower has stored. m is the follower's response to a MsgApp or a
+// heartbeat. Call recordAck before raft processes m.
 func (c *Core) recordAck(m *raftpb.Message) {
 	from := m.GetFrom()
 	isAck := c.leadsTerm(m.GetTerm()) && !m.GetReject()

@@ -77,9 +77,8 @@ func (c *Core) checkLeadership() {
 	}
 	cutOffTooLong := cutOff && !d.within(cutOffLimit, t.unchallengedAt)
 	cannotCommit := !d.within(commitLimit, t.progressAt)
-	// Wait for one election timeout before a leadership transfer, unless this leader has found a fault in itself (see hasLocalFault).
-	// The members' health reports about one failure arrive at different times, so acting on the first report could select the wrong
-	// voter as the next leader.
+	// Wait one election timeout before transferring the leadership, so that the health reports of all members can arrive. The first
+	// report alone could lead to the wrong successor. There is no need to wait if this leader has found a fault in itself.
 	isCertain := c.hasLocalFault() || !d.within(1, t.unchallengedAt)
 	mayTryAgain := !d.within(retryInterval, t.transferAt)
 
@@ -102,8 +101,9 @@ func (c *Core) checkLeadership() {
 	}
 }
 
-// updateTenure records the last time at which this leader committed an entry, or had a reason for committing none: it was idle, it
-// waited for its own disk, or the other voters were slow. updateTenure also records a failed leadership transfer.
+// updateTenure maintains the timer that detects a leader that cannot commit. Each commit resets the timer. It is also reset while there
+// is nothing to commit, or while the leader waits for its disk or for slow voters. In addition, updateTenure records a failed
+// leadership transfer.
 func (c *Core) updateTenure() {
 	t := &c.tenure
 	hasCommitted := c.state.Commit != t.commit
@@ -121,13 +121,14 @@ func (c *Core) updateTenure() {
 	}
 }
 
-// hasLocalFault reports whether this member lacks memory, or has a fault that was set with [Replica.SetFault]. Unlike other faults,
-// these cannot be the effect of high load or of a delayed health report.
+// hasLocalFault reports whether this member is out of memory, or has a fault from [Replica.SetFault]. These two faults are certain.
+// Other faults can be false alarms, caused by high load or by a delayed health report.
 func (c *Core) hasLocalFault() bool { return c.detector.externalFault() != NoFault || c.state.Paused }
 
-// isOutranked reports whether another voter would be a better leader than this member, because it has a higher [grade]. High load alone
-// can lower a grade. The result is therefore false while the other voters are slow too, unless this member has a fault that load cannot
-// cause; see hasLocalFault.
+// isOutranked reports whether another voter is healthier than this member, and so would be a better leader; see [grade].
+//
+// If the other voters are slow too, the whole cluster may just be overloaded. The result is then false, unless this member has a fault
+// that load cannot explain.
 func (c *Core) isOutranked() bool {
 	own := c.detector.gradeOf(c.id)
 	mayBeLoad := !c.hasLocalFault() && c.detector.othersAreSlow()

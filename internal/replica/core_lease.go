@@ -32,8 +32,8 @@ func (c *Core) leaseDuration() int64 {
 	return int64(c.options.ElectionTimeout - c.options.TickInterval - c.options.ElectionTimeout/8)
 }
 
-// wantsLease reports whether this leader should use a read lease. The result is false after a leadership transfer has started in this
-// term, and while the disk is stalled, because a transfer will then follow.
+// wantsLease reports whether this leader should use a read lease. A leadership transfer rules out the lease for the rest of the term.
+// The lease is also off while the disk is stalled, because a stall leads to a transfer.
 func (c *Core) wantsLease() bool {
 	return c.options.ReadLease && !c.lease.ended && !c.state.DiskStalled
 }
@@ -51,8 +51,8 @@ func (c *Core) heartbeatHeader(m *raftpb.Message) raftHeader {
 	return header
 }
 
-// heartbeatReceived processes a heartbeat of the leader. This follower then votes for no other member until the read lease of the
-// leader expires. The follower waits at most for its own lease duration, even if the leader asks for more.
+// heartbeatReceived grants the read lease that the leader requests in a heartbeat. Until the lease expires, this follower votes for no
+// other member. The follower caps the lease at its own configured lease duration.
 func (c *Core) heartbeatReceived(m *raftpb.Message, header raftHeader) {
 	c.promise.leader = m.GetFrom()
 	c.promise.term = m.GetTerm()

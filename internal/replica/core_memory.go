@@ -18,14 +18,14 @@ import (
 // would build that large state again. The member then skips those entries by installing a "fitting snapshot", which the leader takes
 // when the state is small enough again.
 
-// Memory is a measurement of the memory of this member. Sizes are in bytes, and refer to the state machine.
+// Memory describes how much memory the state machine of this member uses and may use. All sizes are in bytes.
 type Memory struct {
-	// Size is the current size. Limit is the memory limit of the process; 0 means none.
+	// Size is the memory that the state machine currently uses. Limit is the memory limit of the process; 0 means none.
 	Size, Limit int64
 	// Full means that the member accepts no more data. Scarce means that it is full, or nearly so.
 	Full, Scarce bool
-	// Room and MaxSize are two limits for the size of the state machine, in bytes. Above Room, the member's memory counts as nearly full
-	// (see the field Scarce). MaxSize is the most that the member can safely hold for a short time.
+	// Room and MaxSize are two limits for the size of the state machine, in bytes. Above Room, the member's memory counts as nearly
+	// full. Sizes up to MaxSize are safe for a short time.
 	Room, MaxSize int64
 }
 
@@ -44,8 +44,8 @@ func (s *State) hasRoomWithout(id uint64) bool {
 	return suffices(s.confState.GetVoters())
 }
 
-// fittingInterval is the minimum time, in election timeouts, between two snapshots that the leader takes for the same member that is
-// paused for lack of memory.
+// fittingInterval is a duration in election timeouts. The leader takes new snapshots to help a member that is paused for lack of
+// memory. It does so at most once per fittingInterval for each such member.
 const fittingInterval = 10
 
 type memoryState struct {
@@ -58,12 +58,12 @@ type memoryState struct {
 	fittingIndex uint64
 }
 
-// peerMemory describes the memory of another member. A follower uses only the field size; the leader uses all fields.
+// peerMemory describes the memory use of another member. The leader uses all fields. A follower uses only peerMemory.size.
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// snapshotFrom is the leader's applied index at the time when it requested a new snapshot that fits into the memory of the other
-	// member, or 0 if there is no such request. Snapshots with a lower index may be too large for that member.
+	// snapshotFrom keeps the leader from sending old snapshots, which may be too large for the peer's memory. A snapshot must have at
+	// least this index. The value is 0 until the leader requests a fresh snapshot for the peer.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -75,9 +75,10 @@ func (c *Core) setMemory(m Memory) {
 	c.memory.Memory = m
 }
 
-// snapshotRefused is called when this member has refused a snapshot that exceeds its memory limit. The member then stops applying
-// entries (see [State.Paused]), because otherwise the leader would send the same snapshot again and again, even after the state has
-// shrunk. The exception is a leader with an older version of Concord, which announces no state size and would never send a smaller
+// snapshotRefused pauses this member ([State.Paused]) after it has refused a snapshot that exceeds its memory limit. Otherwise the
+// leader would keep sending that snapshot, even after the state has shrunk.
+//
+// The member does not pause if the leader announces no state size. Such a leader runs an older version, and would never send a smaller
 // snapshot.
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
@@ -89,9 +90,9 @@ func (c *Core) snapshotRefused(size int64) {
 	c.detector.checkSoon()
 }
 
-// snapshotMeasured updates the recorded memory size of the newest snapshot. The first measurement may have included compacted data
-// that was not yet freed. Without the update, a member that is paused for lack of memory could wait forever for a smaller snapshot,
-// because an idle cluster creates none.
+// snapshotMeasured updates the estimate of the memory needed to load the newest snapshot. The first estimate can be too high, because
+// it may count compacted data that was not freed yet. Without the update, a follower with little memory would wait for a smaller
+// snapshot. In an idle cluster, it would wait forever.
 func (c *Core) snapshotMeasured(s SnapshotInfo) {
 	if s.Index == c.storage.snapshot.Index {
 		c.storage.snapshot.Memory = s.Memory
@@ -110,8 +111,8 @@ func (c *Core) room() int64 {
 	return room
 }
 
-// announcedMemory returns the number of bytes that this member states in its [noticeMessage]. If the member has stopped applying
-// entries for lack of memory, this is its available memory. Otherwise, it is the size of its state.
+// announcedMemory returns the memory size in bytes that this member reports to its peers in a [noticeMessage]. Normally, this is the
+// size of its state. A member that is paused for lack of memory reports its available memory instead.
 func (c *Core) announcedMemory() uint64 {
 	if c.state.Paused {
 		return uint64(max(c.room(), 0))
@@ -119,7 +120,8 @@ func (c *Core) announcedMemory() uint64 {
 	return uint64(max(c.memory.Size, 1))
 }
 
-// recordMemory stores the memory size from the health notice of another member; see announcedMemory. Older versions of Concord send 0.
+// recordMemory stores the number of bytes that another member has reported; see announcedMemory. Normally this is the size of its
+// state. A member that is paused for lack of memory reports its available memory instead. Older versions of Concord send 0.
 func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	p := c.peer(from)
 	size := int64(min(m.memory, maxNumber))
@@ -225,8 +227,8 @@ func (c *Core) commitsWithoutPaused() bool {
 	return isNewLeader || c.isMajority(storesWithoutPause)
 }
 
-// withhold drops the message m if it carries entries or a snapshot to a member that has stopped applying entries for lack of memory,
-// unless the leader cannot commit without that member. It reports whether it has dropped m. Raft sends the dropped data again later.
+// withhold reports whether the outgoing message m must be dropped. A member that is paused for lack of memory gets no entries or
+// snapshots. Raft sends them again later. The exception is a paused voter that the leader needs in order to commit.
 func (c *Core) withhold(m *raftpb.Message) bool {
 	to := m.GetTo()
 	isSnapshot := m.GetType() == raftpb.MsgSnap
@@ -243,8 +245,8 @@ func (c *Core) withhold(m *raftpb.Message) bool {
 	return true
 }
 
-// checkPausedPeers handles the members that are paused for lack of memory. On the leader, it sets State.NeededPaused and
-// State.PausedRoom, and sends each such member a snapshot once the state fits into its memory.
+// checkPausedPeers lets the leader help members that have stopped applying entries for lack of memory. It sends each of them a snapshot
+// as soon as one fits into that member's memory. It also updates State.NeededPaused and State.PausedRoom.
 func (c *Core) checkPausedPeers() {
 	c.state.NeededPaused = raft.None
 	c.state.PausedRoom = 0
@@ -263,9 +265,10 @@ func (c *Core) checkPausedPeers() {
 	}
 }
 
-// sendFittingSnapshot sends a snapshot to a member that has stopped applying entries for lack of memory, once the state fits into that
-// member's memory. It first takes a new snapshot, because an existing one could be larger. To tell the member that the snapshot fits,
-// it puts the snapshot's index into the field Index of the MsgSnap, which raft leaves unused.
+// sendFittingSnapshot helps a member that has run out of memory to catch up. Once the state is small enough for that member, the leader
+// takes a new snapshot and sends it. Older snapshots could be too large.
+//
+// The leader marks the snapshot as small enough by setting the field Index of the MsgSnap, which raft does not use.
 func (c *Core) sendFittingSnapshot(id uint64) {
 	p := c.peer(id)
 	s := c.storage.snapshot
@@ -291,8 +294,8 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 // offerWhilePaused passes a received snapshot to raft while this member is paused for lack of memory. If the snapshot is accepted, it
 // replaces the committed entries that wait to be applied.
 func (c *Core) offerWhilePaused(m *raftpb.Message) {
-	// Do not install the snapshot while a state machine task, a log write or output of raft is pending. The reason is that the method
-	// skipTo may restart raft from the storage, so raft must not have any state that the storage lacks.
+	// Install the snapshot only when no work is pending. The installation (skipTo) may restart raft from its storage, and would lose
+	// any state that is not stored yet.
 	if len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady() {
 		return
 	}
@@ -332,8 +335,8 @@ func (c *Core) dropWaitingTasks() {
 	c.tasks.waiting = nil
 }
 
-// skipTo installs a received snapshot whose last entry is already in the log, and keeps the later entries, because this member has
-// acknowledged them. Raft would ignore such a snapshot, so skipTo restarts raft from the storage, as after a restart of the process.
+// skipTo installs a received snapshot whose last entry is already in the log. The raft library would ignore such a snapshot, so skipTo
+// restarts the raft node from the updated storage. Log entries after the snapshot are kept, because this member has acknowledged them.
 func (c *Core) skipTo(s SnapshotInfo) {
 	c.tasks.waiting = nil
 	c.useSnapshot(s)
@@ -347,8 +350,8 @@ func (c *Core) skipTo(s SnapshotInfo) {
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// mustWaitForMemory reports whether the task t must wait, because this member is paused for lack of memory. Only the installation of a
-// snapshot that fits into the memory need not wait.
+// mustWaitForMemory reports whether the state machine task t must wait for free memory. While this member is paused for lack of memory,
+// all tasks wait. The only exception is installing a snapshot that fits into memory.
 func (c *Core) mustWaitForMemory(t Task) bool {
 	installsFittingSnapshot := t.Install.Index != 0 && t.Install.Index == c.memory.fittingIndex
 	return c.state.Paused && !installsFittingSnapshot

@@ -31,8 +31,8 @@ type Peers struct {
 // Peer is the state of another member, as known to the leader.
 type Peer struct {
 	ID uint64
-	// SilentFor is the time since the last message from the member, without the time for which this process was suspended. It is at
-	// most the time since this member became leader, or one election timeout if that is longer.
+	// SilentFor is the time since the leader last received a message from the peer. It excludes time in which the leader's process was
+	// suspended. It is capped at the time since the leader's election, or at one election timeout if that is longer.
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
@@ -41,12 +41,12 @@ type Peer struct {
 	// Fault is NoFault if the member works. FailedFor is the time since this leader last saw the member work.
 	Fault     Fault
 	FailedFor time.Duration
-	// AbsentFor is the age of the member's newest health report, which other members may have relayed, or 0 if no report is known. It
-	// can include time before the term of this leader.
+	// AbsentFor is the age of the member's latest health report, or 0 if none is known. The report may have been forwarded by another
+	// member, so it can be older than this leader's term.
 	AbsentFor time.Duration
 	Departure Departure
-	// Unlinked lists the working voters with which this member cannot exchange large messages in both directions. It is empty if this
-	// member has a fault.
+	// Unlinked lists the working voters to which this member has a broken link: large messages are lost in at least one direction. It
+	// is empty if the member itself has a fault.
 	Unlinked []uint64
 	// CanLead means that the member would be at least as good a leader as the current leader.
 	CanLead  bool
@@ -128,14 +128,14 @@ func (c *Core) learnerReady(id uint64) bool {
 	return c.options.UncheckedRemovals || !c.detector.declinesVote(id)
 }
 
-// peerState is what the core records about another member, in addition to the evidence in the detector.
+// peerState is what [Core] knows about another member. Data about the member's health is stored separately, in the failure detector.
 type peerState struct {
 	storedCommit uint64 // the commit index on its disk; only the leader knows it
 	memory       peerMemory
 }
 
-// peer returns the core's record of a member, and creates it if necessary. To limit the number of records, a new one is stored only if
-// the failure detector also stores a record for this member.
+// peer returns the entry of c.peers for another member, and creates it if necessary. If the failure detector refuses to track the
+// member, the new entry is returned but not stored. This limits the size of c.peers.
 func (c *Core) peer(id uint64) *peerState {
 	if p := c.peers[id]; p != nil {
 		return p

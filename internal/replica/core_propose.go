@@ -33,9 +33,10 @@ func (f *proposalFlow) committed(index uint64) {
 // previous entry. It can then prepare the new entry while the disk still writes the previous one.
 const largeEntry = 64 << 10
 
-// allows reports whether another log entry may be proposed. The argument inProgress is the number of uncommitted entries. If few commands
-// are waiting, only one entry may be uncommitted, because one large entry costs less than two small ones. If many commands are waiting,
-// two entries may be uncommitted. On slow disks, four may be, because measurements have shown that this increases the throughput.
+// allows reports whether the waiting commands may be proposed as a new log entry now. inProgress is the number of uncommitted entries.
+//
+// A small batch waits until all entries are committed, because one large entry costs less than two small ones. For a large batch, the
+// limit is two uncommitted entries. On slow disks the limit is four, which gave more throughput in measurements.
 func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool {
 	if inProgress == 0 {
 		return true
@@ -107,7 +108,7 @@ func (c *Core) propose() {
 	c.clock.logged = time
 }
 
-// failGroupsOfOtherTerms fails the unsent groups that only the leader of another term may append.
+// failGroupsOfOtherTerms rejects the unsent batches of commands ([Group]) whose RequiredTerm is set and differs from the current term.
 func (c *Core) failGroupsOfOtherTerms() {
 	for i := c.queue.sent; i < len(c.queue.groups); {
 		required := c.queue.groups[i].RequiredTerm
@@ -132,7 +133,7 @@ type entryPacker struct {
 	count    int // of commands
 }
 
-// add adds the group g to the log entry if there is enough space. It always adds the first group.
+// add appends the commands in g to the log entry, and returns false if they do not fit. An empty entry accepts commands of any size.
 func (p *entryPacker) add(g encodedGroup) bool {
 	if p.count > 0 && len(p.payload)+len(g.data) > p.maxBytes {
 		return false

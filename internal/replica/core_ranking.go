@@ -27,14 +27,14 @@ type Standing struct {
 	match uint64 // the last index that it has acknowledged
 }
 
-// Compare returns a positive number if the voter with the standing s would be the better leader, and a negative number if the voter
-// with the standing other would be.
+// Compare ranks two voters as candidates for the leadership. The result is positive if s is the better candidate, and negative if it is
+// the worse one.
 func (s Standing) Compare(other Standing) int {
 	return cmp.Or(slices.Compare(s.key(), other.key()), cmp.Compare(s.match, other.match))
 }
 
-// key converts the fields of s to a list of numbers by which voters are compared, most important first. A higher number means a better
-// leader. The field s.match is not part of the list.
+// key returns the scores that rank a voter as a possible leader, the most important first. Higher is better. The voter's last
+// acknowledged log index (s.match) is not among the scores.
 func (s Standing) key() []int64 {
 	return []int64{
 		oneIf(s.responds),

@@ -17,8 +17,8 @@ type readRequest struct {
 	sent    bool
 	attempt uint64
 	sentAt  int64
-	// first is the attempt number with which this read began. Each retry of the ReadIndex request gets a higher number. A response is
-	// valid for this read if it belongs to the first attempt or to any retry.
+	// ReadIndex attempts have increasing numbers, and this is the number of the read's first attempt. A response to that attempt or to
+	// any later one is valid for the read.
 	first uint64
 
 	// waitingForCommit contains read requests of followers that this leader can answer after it has
@@ -130,6 +130,6 @@ func (c *Core) answerRead(m *raftpb.Message) {
 	})
 }
 
-// readPosition decodes the context of a heartbeat: a sequence number of ReadIndex requests. The
-// heartbeat response confirms all requests up to this number.
+// readPosition decodes the Context field of a Raft heartbeat, which holds the sequence number of a ReadIndex request. A response to the
+// heartbeat confirms that request and all earlier ones.
 func readPosition(context []byte) uint64 { return binary.LittleEndian.Uint64(context) }

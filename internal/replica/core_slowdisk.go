@@ -14,9 +14,8 @@ type diskComparison struct {
 	writeSeq, lastIndex uint64
 	started             int64
 	acks                map[uint64]int64 // duration until each voter has acknowledged lastIndex
-	// scores maps each voter to a score. The score rises by 1 if the voter acknowledges a log write
-	// much sooner than the leader's disk completes that write. Otherwise, the score falls by 1, but
-	// not below 0.
+	// scores shows which voters have a faster disk than the leader. A voter gains a point if it completes a log write much sooner than
+	// the leader. Otherwise it loses a point, down to 0.
 	scores map[uint64]int
 	took   time.Duration // of the last timed write
 }
@@ -43,7 +42,7 @@ func (d *diskComparison) start(w *pendingWrite) {
 	}
 }
 
-// ackReceived records the time at which a follower acknowledges the measured write.
+// ackReceived records how long a follower took to acknowledge the log write that d is currently timing.
 func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
 	if d.writeSeq == 0 || m.GetReject() || m.GetIndex() < d.lastIndex {
 		return
@@ -56,7 +55,8 @@ func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
 	}
 }
 
-// finishComparison updates the scores when the log write seq is durable.
+// finishComparison compares the speed of the leader's disk with that of each voter, and updates the voters' scores. Call it when the
+// log write with the number seq is durable. It ignores writes whose duration was not measured.
 func (c *Core) finishComparison(seq uint64) {
 	d := &c.comparison
 	if d.writeSeq == 0 || seq != d.writeSeq {

@@ -19,8 +19,8 @@ type snapshots struct {
 	taking    bool
 	requested bool // take the next snapshot as soon as possible
 
-	// received lists the leader's snapshots that are on disk and can be installed. offered is the
-	// MsgSnap of the newest snapshot, until it is passed to raft.
+	// The field received lists the snapshots from the leader that are on disk and ready to install. The field offered holds the MsgSnap
+	// message of the newest one, until that message is passed to raft.
 	received []SnapshotInfo
 	offered  *raftpb.Message
 	sending  []outgoingSnapshot
@@ -28,12 +28,13 @@ type snapshots struct {
 
 type outgoingSnapshot struct{ to, index uint64 }
 
-// maxReceived is the maximum number of received snapshots that the core remembers.
+// maxReceived is the maximum length of the list of snapshots that were received from the leader and can be installed.
 const maxReceived = 8
 
-// beginSnapshotIfDue reports whether the caller must take a snapshot now, and if so, records that a snapshot is in progress. A member
-// that was removed from the cluster takes no snapshots, because a snapshot would store its removal as committed. After a restart, the
-// member could then no longer replicate entries that only it has; see logWrites.storableCommit.
+// beginSnapshotIfDue reports whether the caller must take a snapshot now. If so, it marks the snapshot as in progress.
+//
+// A removed member takes no snapshots, because a snapshot would make its removal durable. After a restart, it could then no longer
+// replicate its entries, although it may hold their only copy. See logWrites.storableCommit.
 func (c *Core) beginSnapshotIfDue() bool {
 	s := &c.snapshots
 	if s.taking || c.writes.removal != 0 {
@@ -67,16 +68,15 @@ func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// snapshotFailed is called when a snapshot could not be stored. It removes the log entries that were retained only for other members,
-// because the next attempt may need their disk space.
+// snapshotFailed is called when a snapshot could not be stored. It frees disk space for the next attempt: it removes the log entries
+// that were kept only for other members to catch up.
 func (c *Core) snapshotFailed() {
 	c.snapshots.failed = true
 	c.snapshotsRemoved(c.snapshots.oldest)
 }
 
-// snapshotsRemoved is called after all snapshots before index were deleted. It removes the log
-// entries that are no longer needed. If the core has not yet been told about the snapshot at index,
-// the log keeps the entries after the newest snapshot that the core knows.
+// snapshotsRemoved is called after the snapshots before the given index were deleted. It drops the log entries that only they needed. c
+// may not know the newest snapshot yet, so it never truncates beyond the one that it knows.
 func (c *Core) snapshotsRemoved(index uint64) {
 	c.snapshots.oldest = max(c.snapshots.oldest, min(index, c.storage.snapshot.Index))
 	if !slices.ContainsFunc(c.writes.pending, func(w pendingWrite) bool { return w.truncates }) {
@@ -93,7 +93,8 @@ func (c *Core) catchUpBytes() int64 {
 	return cmp.Or(o.CatchUpBytes, 2*max(o.SnapshotBytes, c.snapshots.lastSize)+o.SnapshotBytes)
 }
 
-// neededEntries returns the first log entry that each responding follower and each receiver of a snapshot needs.
+// neededEntries returns, for each follower, the index of the first log entry that it still needs. It includes only followers that
+// respond or are receiving a snapshot.
 func (c *Core) neededEntries() (indexes []uint64) {
 	for _, s := range c.snapshots.sending {
 		indexes = append(indexes, s.index+1)
@@ -113,8 +114,8 @@ func (c *Core) neededEntries() (indexes []uint64) {
 	return indexes
 }
 
-// truncateLog removes the log entries that the oldest snapshot on disk includes. It retains the entries that other
-// members need, up to a total size of catchUpBytes, unless the disk is damaged or full.
+// truncateLog removes the log entries up to the oldest snapshot on disk. It keeps entries that a lagging member still needs, if they
+// fit into catchUpBytes. If the disk is damaged or full, it removes those entries too.
 func (c *Core) truncateLog() {
 	first := c.snapshots.oldest + 1
 	damaged := c.detector.externalFault() == FaultDamaged
@@ -250,9 +251,10 @@ func (c *Core) readdressSnapshot() {
 	}
 }
 
-// isInstalling reports whether this member is still installing a snapshot, and so rejects the next one. A member that is paused for
-// lack of memory accepts the next snapshot as soon as its log records the previous one, because only a smaller snapshot may fit into
-// its memory.
+// isInstalling reports whether this member is still installing a snapshot, and must therefore reject a new one.
+//
+// An installation has two steps: recording the snapshot in the log, and loading it into the state machine. If the member is out of
+// memory, only the first step counts. That member may need a newer, smaller snapshot.
 func (c *Core) isInstalling() bool {
 	waitsForMachine := c.state.Applied < c.storage.snapshot.Index && !c.state.Paused
 	return c.snapshots.offered != nil || c.writes.installsSnapshot(1) || waitsForMachine
@@ -275,8 +277,8 @@ func (c *Core) installSnapshot(s SnapshotInfo) {
 	c.useSnapshot(s)
 }
 
-// useSnapshot switches the core to the received snapshot s, and queues a task that restores the state machine from it. The log must
-// already contain the last entry of s, or start directly after it.
+// useSnapshot makes the received snapshot s this member's current snapshot. It queues a task that restores the state machine from s.
+// The log must already contain the last entry of s, or start directly after that entry.
 func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.storage.snapshot = s
 	c.snapshots.failed = false
@@ -289,8 +291,8 @@ func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.snapshots.newBytes = 0
 	c.snapshots.lastSize = s.Size
 	c.snapshots.oldest = s.Index
-	// Forget only older snapshots, because a newer one may have arrived during the log write for s. That one must still be passed to
-	// raft.
+	// Forget only the received snapshots that are older than s. A newer one may have arrived while s was being recorded in the log, and
+	// raft still needs it.
 	c.snapshots.received = slices.DeleteFunc(c.snapshots.received, func(r SnapshotInfo) bool { return r.Index < s.Index })
 	if c.snapshots.offered.GetSnapshot().GetMetadata().GetIndex() < s.Index {
 		c.snapshots.offered = nil

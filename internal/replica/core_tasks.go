@@ -43,9 +43,8 @@ func (t Task) endsWithChange() bool {
 	return n > 0 && t.Entries[n-1].GetType() != raftpb.EntryNormal
 }
 
-// diskSize returns the approximate size of a log entry on disk, rounded up to whole sectors.
-// Because of the rounding, a log of small entries reaches the size for the next snapshot sooner.
-// This limits the number of entries that a member must read after a restart.
+// diskSize returns the approximate size of a log entry on disk, rounded up to whole sectors. The sum of these sizes triggers the next
+// snapshot. With the rounding, many small entries trigger it sooner, so a restart has fewer entries to read.
 func diskSize(e *raftpb.Entry) int64 {
 	const sector = 512
 	return (int64(entryBytes(e)) + sector - 1) / sector * sector
@@ -132,7 +131,8 @@ func (c *Core) entriesApplied(task Task, done *Applied) {
 	c.reportApplied(task.Entries)
 }
 
-// changeApplied switches to the configuration after the entry e, if the state machine has accepted the change.
+// changeApplied is called after the state machine has processed the configuration change in e. If the change was accepted, it activates
+// the new Raft configuration.
 func (c *Core) changeApplied(e *raftpb.Entry, accepted bool) {
 	if !accepted {
 		if c.writes.removal == e.GetIndex() {

@@ -16,8 +16,8 @@ type InputKind uint8
 
 // The kinds of an [Input]. The comment of each kind names the fields of the Input that it uses, in addition to Input.Now.
 const (
-	// InputTick only advances the time. Send it at the time that [Core.NextTick] returns, because the core checks its timers only
-	// when an input arrives.
+	// InputTick only advances the time. A [Core] checks its timers only when it receives an input, so send InputTick at the time that
+	// [Core.NextTick] returns.
 	InputTick InputKind = iota
 	// InputMessage: Payload was received from Peer. Do not modify Payload afterwards.
 	InputMessage
@@ -55,15 +55,16 @@ const (
 	// InputSnapshotReceived: Snapshot was received from the member Peer, and is durable
 	// and verified. Payload is its header.
 	InputSnapshotReceived
-	// InputSetReadLease: OK is the new value of Options.ReadLease. If this member has
-	// already promised a leader not to vote, the promise remains valid.
+	// InputSetReadLease sets Options.ReadLease to the value of Input.OK. A read lease that this member has already granted stays valid:
+	// the member keeps its promise not to vote.
 	InputSetReadLease
 	// InputAdvanceTime: if this member is the leader, it advances the cluster time to
 	// at least Time. Tests use this to reach deadlines.
 	InputAdvanceTime
-	// InputFault: ID is the [Fault] that the member has found outside of the core.
+	// InputFault reports a fault of this member that the Raft code cannot detect itself, such as a full disk. Input.ID contains the
+	// [Fault].
 	InputFault
-	// InputDeparture: ID is the [Departure] of this member.
+	// InputDeparture announces whether this member is about to shut down or leave the cluster. Input.ID contains the [Departure].
 	InputDeparture
 	// InputSnapshotFailed follows InputSnapshotCreated if the snapshot could not be stored.
 	InputSnapshotFailed
@@ -72,7 +73,8 @@ const (
 	// InputSnapshotRefused: this member has refused a snapshot of the leader, because it exceeds the memory limit. Only the fields
 	// Size and Memory of Snapshot are set.
 	InputSnapshotRefused
-	// InputSnapshotMeasured: Snapshot.Memory is a new measurement of the memory that the existing snapshot at Snapshot.Index needs.
+	// InputSnapshotMeasured updates how much memory is needed to load an existing snapshot. Snapshot.Index identifies the snapshot, and
+	// Snapshot.Memory is the new measurement.
 	InputSnapshotMeasured
 )
 
@@ -83,8 +85,8 @@ type Input struct {
 	// Now is the monotonic time in nanoseconds, including the time in which the
 	// computer was suspended. It must not decrease.
 	Now int64
-	// Wall is the wall-clock time in milliseconds since 1970 for the entries that this member proposes as the leader.
-	// It must be 0 unless all members can read entries with this time. Only InputTick uses it.
+	// Wall is the wall-clock time in Unix milliseconds. A leader writes it into the entries that it proposes. It must be 0 unless all
+	// members support that entry format. Only InputTick uses it.
 	Wall     int64
 	Peer     uint64
 	ID       uint64
@@ -110,7 +112,8 @@ type Output struct {
 	// Writes contains the log writes to make durable, in order. Report each durable
 	// write with InputWritten.
 	Writes []Write
-	// Tasks contains the tasks to execute, in order. Report each one with InputApplied.
+	// Tasks contains work for the state machine, such as entries to apply. Execute the tasks in order, and report each finished task
+	// with InputApplied.
 	Tasks []Task
 	// Responses contains the responses to InputPropose, InputRead and InputConfChange.
 	Responses []Response
@@ -160,15 +163,14 @@ type Task struct {
 	// Install describes a snapshot on disk from which the state machine must be
 	// restored. If Install.Index is 0, there is no such snapshot.
 	Install SnapshotInfo
-	// Entries contains the entries to apply. A configuration change is always the last
-	// entry; the core then issues no other task until it receives the result of this task.
+	// Entries contains the log entries to apply. Only the last one can be a configuration change. After such a change, [Core] waits for
+	// the result before it issues the next task.
 	Entries []*raftpb.Entry
 	// RejectChange means that the last of the Entries is a configuration change that is
 	// impossible in the current configuration.
 	RejectChange bool
-	// TakeSnapshot, if not nil, requests a snapshot of the current state. The snapshot
-	// must contain this configuration. Report the task with InputApplied when the state
-	// is captured, and with InputSnapshotCreated when the snapshot is on disk.
+	// TakeSnapshot, if not nil, requests a snapshot of the current state. Its value is the Raft configuration to store in the snapshot.
+	// Send InputApplied once the state is captured, and InputSnapshotCreated once the snapshot is on disk.
 	TakeSnapshot *raftpb.ConfState
 }
 
@@ -176,7 +178,8 @@ type Task struct {
 type Applied struct {
 	// Index is the index of the last applied entry, or of the installed snapshot.
 	Index uint64
-	// Groups contains the sequence number of each applied [Group] that this process has proposed.
+	// Groups lists the sequence numbers of the applied command batches ([Group]). It includes only batches that this process has
+	// proposed.
 	Groups []uint64
 	// Changes contains the IDs of the applied configuration changes that this process has proposed.
 	Changes []uint64
@@ -189,8 +192,8 @@ type Applied struct {
 type ResponseKind uint8
 
 const (
-	// ResponseGroup: the group of commands whose Seq is ID has failed with the error Err.
-	// The Applier returns the results of applied groups.
+	// ResponseGroup reports that a group of commands has failed. Response.ID is the sequence number of the group, and Response.Err is
+	// the error. The results of applied groups come from the Applier instead.
 	ResponseGroup ResponseKind = iota
 	// ResponseRead: this member can serve the read request with this ID after it has
 	// applied the entry at Index. If Err is not nil, the request has failed.
@@ -220,7 +223,7 @@ type SnapshotInfo struct {
 	Memory int64
 }
 
-// neededMemory returns the best known estimate of the memory that the state needs.
+// neededMemory estimates how many bytes of memory a member needs to load the snapshot.
 func (s SnapshotInfo) neededMemory() int64 { return max(s.Size, s.Memory) }
 
 // SnapshotTransfer is a request to send the snapshot at Index to another member.
@@ -240,9 +243,11 @@ type Rejected struct {
 type State struct {
 	Term, Leader, Commit, Applied uint64
 	Role                          Role
-	// Complete is the highest applied index up to which all configuration changes are complete. A change is complete when its joint
-	// configuration has ended, and a majority of the new voters has stored a commit index that includes the change. From then on, the
-	// cluster does not need the previous voters, even after a restart. A removed member never learns that its removal is complete.
+	// Complete is the applied index up to which all membership changes are complete. A change is complete when the old voters are no
+	// longer needed, even after a restart. For that, the joint configuration must have ended. A majority of the new voters must also
+	// have recorded on disk that the change is committed.
+	//
+	// On a removed member, Complete stays below the index of the removal.
 	Complete uint64
 	// Campaign is the reason why this member last asked for votes, or "".
 	Campaign string
@@ -268,31 +273,33 @@ type State struct {
 	// has a faster disk. It is the duration of the log write that caused the transfer. Otherwise it
 	// is 0.
 	SlowWrite time.Duration
-	// LeadAfter is the time before which the leadership should not be transferred back to this member, because it has recently lost
-	// the leadership. It is on the clock of Input.Now, or 0.
+	// LeadAfter is set after this member has lost the leadership. It is the earliest time at which the leadership should be transferred
+	// back. It uses the same clock as Input.Now; 0 means no restriction.
 	LeadAfter int64
-	// Resigned is when this member last stepped down because it was cut off or could not commit, on the clock of Input.Now, or 0.
+	// Resigned is the time at which this member last gave up the leadership because it was isolated or could not commit. It uses the
+	// same clock as Input.Now; 0 means never.
 	Resigned int64
-	// Yielded is when this member last began to transfer the leadership because it had a fault or could not reach some voters. It is
-	// on the clock of Input.Now, or 0.
+	// Yielded is the time at which this member last began to give up the leadership because of a problem. The problem is a local fault,
+	// or voters that it cannot reach. The time uses the same clock as Input.Now; 0 means never.
 	Yielded int64
 	// Stuck means that this member has unapplied entries in its log, and has applied none for five election timeouts.
 	Stuck bool
-	// Failing means that this member has a fault, or cannot exchange large messages with its leader in both directions.
+	// Failing means that this member has a [Fault], or that large messages to or from the leader do not arrive.
 	Failing bool
 	// Paused means that this member applies no entries, because it lacks the memory. It is false without a memory limit.
 	Paused bool
-	// OthersHaveRoom means that a majority of the voters has the memory and disk space for more data, not counting this member. It is
-	// false without a memory limit.
+	// OthersHaveRoom means that enough other voters have free memory and disk space to form a majority without this member. It is
+	// always false if no memory limit is set.
 	OthersHaveRoom bool
-	// NeededPaused is the ID of a voter that has stopped applying entries for lack of memory. It is set only if this leader cannot
-	// commit without the voters in that condition, and is 0 otherwise.
+	// NeededPaused identifies a voter that is paused for lack of memory. It is set only if this leader has no quorum without the paused
+	// voters. Otherwise it is 0.
 	NeededPaused uint64
-	// PausedRoom is the size in bytes of the largest state that any paused voter could hold; see [Memory.Room]. A paused voter has
-	// stopped applying entries for lack of memory. PausedRoom is 0 if there is no such voter, or if this member is not the leader.
+	// PausedRoom is the largest [Memory.Room] among the paused voters, in bytes. A voter pauses (stops applying entries) when it runs
+	// out of memory. Its room is the size of the largest state that it can hold. PausedRoom is 0 if no voter is paused, or if this
+	// member is not the leader.
 	PausedRoom int64
-	// LostIndex is normally 0. If the log of a later leader lacks an entry that this member has committed, LostIndex is the index of that
-	// entry.
+	// LostIndex is the index of an entry that this member has committed, but that a later leader does not have. Normally there is no
+	// such entry, and LostIndex is 0.
 	LostIndex uint64
 
 	minTime    int64 // greatest cluster time in the log, in milliseconds
@@ -310,9 +317,11 @@ func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// FailedAsLeader reports whether this member's disk is stalled, or whether this member has recently lost the leadership. The member
-// must report such a loss itself, because the current leader has no record of it if that leader has just started or runs an older
-// version of Concord. now is the current time on the clock of Input.Now.
+// FailedAsLeader reports whether this member would be a poor leader: its disk is stalled, or it has recently lost the leadership. Pass
+// the current time, as in Input.Now.
+//
+// Each member must answer this for itself. A leader that has just started, or runs an older Concord version, may not know about earlier
+// leaders' failures.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.
@@ -354,9 +363,8 @@ type MemberChange struct {
 	ID   uint64
 }
 
-// ConfChange changes the Raft configuration. A change of several members uses joint
-// consensus. If Members is empty, the configuration remains the same, but Context is
-// applied, for example to change an address.
+// ConfChange changes the Raft configuration. A change of several members uses joint consensus. If ConfChange.Members is empty, the
+// change only passes ConfChange.Context to the state machine, for example to update an address.
 type ConfChange struct {
 	Members []MemberChange
 	// Context is passed to Machine.ApplyMembers.

@@ -30,15 +30,15 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if m.GetType() == raftpb.MsgSnap {
 		return fmt.Errorf("%w: snapshot message outside of a snapshot stream", errInvalidMessage)
 	}
-	// Ignore a message that the previous leader sent before its connection was closed. Otherwise, this member would accept that
-	// probably stopped member as its leader again.
+	// The connection to the previous leader was closed, so that member has probably stopped. Ignore its late messages. They would make
+	// this member follow it again.
 	fromLostLeader := from == c.election.lostLeader && c.now < c.election.lostUntil
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Call appendAnswered before checkMessage, because checkMessage rejects the response of a follower whose log is longer than the
-	// leader's. The leader must still send entries to such a follower, so that the follower can detect that the two logs differ; see
-	// checkCommitted.
+	// Call appendAnswered before validating the response, so that the leader always resumes sending entries. checkMessage rejects the
+	// response of a follower whose log is longer than the leader's. But that follower needs further entries to detect that the logs
+	// differ; see checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}

@@ -12,8 +12,9 @@ import (
 // Each of the two therefore states its last applied entry, in two fields that raft leaves unused in vote requests and responses:
 // Commit is the index of the entry, and RejectHint is its term. Older versions of Concord ignore these fields.
 
-// addAppliedEntry adds the index and term of this member's last applied entry to m, so that the receiver learns that this entry is
-// committed. It does so only if m requests a vote, or if m refuses a vote and this member is not a voter.
+// addAppliedEntry helps a member that has missed the commit of a membership change. It adds the index and term of the last applied
+// entry to the vote message m. The receiver thus learns that this entry is committed. Only vote requests, and rejections sent by
+// non-voters, get this information.
 func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	isRequest := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgPreVote
 	refusesAsLearner := m.GetReject() && !c.conf.isVoter(c.id)
@@ -43,11 +44,11 @@ func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 	if err != nil || term != m.GetRejectHint() {
 		return
 	}
-	// Adopt the term of the sender. Otherwise, this member could still follow the leader of an older term than the one in which the
-	// entry was committed, and that leader's log may have different entries.
+	// Adopt the sender's term if it is higher, so that this member rejects leaders of older terms. Their logs may conflict with the
+	// entry that the sender reports as committed.
 	newTerm := max(status.GetTerm(), senderTerm(m))
-	// raft accepts a commit index only from a leader. Pass it an empty MsgApp as if the sender were the leader, and then make it
-	// forget that leader.
+	// The raft library accepts a commit index only from a leader. Therefore pretend that the sender is the leader and has sent an empty
+	// MsgApp. Afterwards, ForgetLeader removes this false leader.
 	_ = c.node.Step(&raftpb.Message{
 		Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(newTerm),
 		Index: m.Commit, LogTerm: m.RejectHint, Commit: m.Commit,

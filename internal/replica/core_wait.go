@@ -56,9 +56,8 @@ func (c *Core) nextPeriodicTick() int64 {
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}
-	// Request the next tick within two heartbeat intervals. The core notices a suspension of the process only because a tick arrives late,
-	// and stops its timers only for that delay. With a tick far in the future, the part of a suspension before the tick would count
-	// towards the election timeout.
+	// Time in which the process was suspended must not count towards the election timeout. A suspension shows only as a late tick, so
+	// one that ends before the next tick goes unnoticed. To keep this error small, tick at least every two heartbeat intervals.
 	left := c.election.timeout - (c.runTime() - c.election.timerStart)
 	return c.now + min(max(left, tick), 2*heartbeat)
 }
@@ -72,9 +71,8 @@ func (c *Core) hasShortTimer() bool {
 	return leaderMayChange || hasWork
 }
 
-// isRemoved reports whether this member has applied the entry that removes it from the cluster. A
-// removed member does not wait for a leader. The commit index on its disk stays below that entry;
-// see logWrites.storableCommit.
+// isRemoved reports whether this member has applied its own removal from the cluster. A removed member does not wait for a leader. The
+// removal is never marked as committed on this member's disk; logWrites.storableCommit explains why.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 
 func (c *Core) heartbeatTicks() int {

@@ -116,7 +116,7 @@ func (w *logWrites) storableCommit() uint64 {
 	return commit
 }
 
-// startWrite requests a log write. It sets the commit index of the batch.
+// startWrite queues the batch b to be written to the Raft log. It first fills in b.State.Commit.
 func (c *Core) startWrite(w pendingWrite, b Batch) {
 	b.State.Commit = c.writes.maxCommit()
 	if b.Reset {
@@ -147,8 +147,8 @@ func (c *Core) saveCommitIndex() {
 	}
 }
 
-// saveConfiguration writes the commit index of an applied configuration change without delay. Until that write is durable, this member
-// would restart with the previous configuration; see [State.Complete].
+// saveConfiguration writes the commit index to disk right after a configuration change was applied. Without this write, a restart would
+// bring back the previous configuration; see [State.Complete].
 func (c *Core) saveConfiguration() {
 	w := &c.writes
 	if w.savedCommit < c.conf.index && w.maxCommit() >= c.conf.index {
@@ -220,12 +220,12 @@ func (w *logWrites) installsSnapshot(index uint64) bool {
 	return slices.ContainsFunc(w.pending, func(p pendingWrite) bool { return p.install.Index >= index })
 }
 
-// areSlow reports whether log writes take more than 2 ms on average. Measurements have shown that
-// such disks reach a higher throughput if more uncommitted log entries are allowed.
+// areSlow reports whether log writes take more than 2 ms on average. With such a slow disk, allowing more uncommitted log entries gave
+// a higher throughput in measurements.
 func (w *logWrites) areSlow() bool { return w.averageDuration > int64(2*time.Millisecond) }
 
-// The core empties its cache of log entries if no entry was appended for idleCacheTime and the
-// cache holds at least minIdleCache bytes. This saves up to 16 MiB of memory on an idle member.
+// An idle member empties its cache of log entries, which saves up to 16 MiB. It does so after idleCacheTime without a new entry, if the
+// cache holds at least minIdleCache bytes.
 const (
 	idleCacheTime = 2 * time.Second
 	minIdleCache  = 256 << 10

@@ -19,8 +19,8 @@ var (
 	ErrTransferFailed = errors.New("replica: leadership transfer timed out")
 	// ErrClosed means that the replica stopped before the call.
 	ErrClosed = errors.New("replica: closed")
-	// ErrChangePending means that another membership change is not complete, or that the resulting voters are not yet
-	// known to work. A later attempt can succeed.
+	// ErrChangePending means that a membership change is not possible yet, but can be retried. Either another change is in progress, or
+	// the leader has not yet confirmed that the future voters work.
 	ErrChangePending = errors.New("replica: another membership change is in progress")
 	// ErrLearnerNotReady means that the learner has not caught up with the leader.
 	ErrLearnerNotReady = errors.New("replica: learner has not caught up with the leader")

@@ -2,12 +2,12 @@ package replica
 
 import "fmt"
 
-// Fault is the reason why a member does not work. A member works if it receives, stores and applies the entries of the
-// leader in time, and has its data directory. The comment of the type detector has the exact rules.
+// Fault is the reason why a member is unhealthy. A healthy member receives, stores and applies the leader's entries in time, and its
+// data directory exists. See [detector] for the exact rules.
 type Fault uint8
 
-// The faults of a member. A member detects FaultStalled to FaultApply, and FaultMemory, by itself and sends their numbers to other
-// members, so these numbers must not change. The leader detects the other faults.
+// The faults of a member. The leader detects FaultSilent, FaultLink and FaultLog. A member detects all other faults itself, and sends
+// their numeric values to its peers. These values must therefore not change.
 const (
 	NoFault Fault = iota
 	FaultStalled
@@ -46,8 +46,8 @@ func (f Fault) String() string {
 // Departure is the announced end of a member.
 type Departure uint8
 
-// Staying means that the member continues to run. Stopping means that it is about to shut down in any case, and may restart later.
-// Leaving means that it keeps running until it is removed from the cluster.
+// The values of [Departure]. A Staying member continues to run. A Stopping member will shut down soon, whatever happens, and may
+// restart later. A Leaving member runs until the cluster has removed it.
 const (
 	Staying Departure = iota
 	Stopping

@@ -6,8 +6,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// LastTime returns the cluster time that a state machine would have after applying the log up to the index last. It only reads the
-// log. The parameter from is the snapshot that the state machine starts with; only its fields Index and Time are used.
+// LastTime returns the cluster time at the given log index. It reads the log, but applies no entries. It searches back only to the
+// given snapshot, and uses only the snapshot's Index and Time.
 func LastTime(log LogReader, from SnapshotMeta, last uint64) (int64, error) {
 	for i := last; i > from.Index; i-- {
 		entries, err := log.Entries(i, i+1, 0)

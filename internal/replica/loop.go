@@ -29,7 +29,7 @@ func (r *Replica) runCore() error {
 		r.awaitMoreCalls()
 		r.stepRequests()
 		r.dispatch(r.takeOutput())
-		// Core.Take may have made the core ready for more proposals. Pass it waiting requests until it accepts no more.
+		// After takeOutput, r.core may have room for more proposals. Pass it the waiting requests until it accepts no more.
 		for r.stepRequests() {
 			r.dispatch(r.takeOutput())
 		}
@@ -49,8 +49,8 @@ func (r *Replica) runCore() error {
 	}
 }
 
-// takeOutput returns the output of the core. It first reads the wall clock for the new log entries. Reading it only now, after the
-// core has received the calls, ensures that the timestamp of a write is not earlier than the start of its call.
+// takeOutput sets the wall-clock time for new log entries, and returns the result of [Core.Take]. The clock is read this late so that
+// the timestamp of a write is never earlier than the start of its request.
 func (r *Replica) takeOutput() Output {
 	r.core.wall = r.cfg.Wall()
 	return r.core.Take()
@@ -67,8 +67,7 @@ func (r *Replica) awaitMoreCalls() {
 	}
 }
 
-// yieldWhileGrowing yields the processor to other goroutines until the result of count stops changing, at most 8 times. n is the last
-// result of count.
+// yieldWhileGrowing lets other goroutines run until count() stops changing. It yields at most 8 times. n is the initial count.
 func yieldWhileGrowing(n int, count func() int) {
 	for range 8 {
 		runtime.Gosched()
@@ -80,8 +79,8 @@ func yieldWhileGrowing(n int, count func() int) {
 	}
 }
 
-// stepRequests passes proposals and reads to the core, if the core is ready for them.
-// It reports whether it passed any.
+// stepRequests passes waiting proposals and reads to the Raft logic in r.core, if that can accept them. It reports whether it passed
+// any.
 func (r *Replica) stepRequests() (stepped bool) {
 	for g := r.proposals.takeTermBound(); g != nil; g = r.proposals.takeTermBound() {
 		r.core.Step(Input{Kind: InputPropose, Now: r.core.now, Group: g})
@@ -101,9 +100,10 @@ func (r *Replica) stepRequests() (stepped bool) {
 	return stepped
 }
 
-// dispatch distributes the work in o. It publishes the state before it sends the messages. A
-// message can let another member become leader, and readers on this member must see before then
-// that the read lease has ended.
+// dispatch hands the messages, log writes and other work in o to the goroutines that execute them.
+//
+// It publishes o.State first, because a message can let another member become leader. Local reads must know by then that this member's
+// read lease has ended.
 func (r *Replica) dispatch(o Output) {
 	r.publishState(o.State)
 	r.snapshots.installing.Store(r.core.isInstalling())

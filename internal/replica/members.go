@@ -114,8 +114,8 @@ func (r *Replica) AdvanceTime(ms int64) { r.inbox.put(Input{Kind: InputAdvanceTi
 // Changed returns a channel that is closed at the next change of the term, leader, role, configuration or [State.LostIndex].
 func (r *Replica) Changed() <-chan struct{} { return *r.changed.Load() }
 
-// Leadership describes this leader. It is the zero value if this member is not the
-// leader, has not applied an entry of its term, or has a stalled disk.
+// Leadership describes this member's current term as leader. It is the zero value if the member is not the leader. It is also zero
+// until the leader has applied an entry of its term, and while its disk is stalled.
 type Leadership struct {
 	Term uint64
 	// HeldFor is the time since this leader applied the first entry of its term.

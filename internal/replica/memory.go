@@ -8,9 +8,11 @@ func (r *Replica) SetMemory(m Memory) {
 	r.inbox.put(Input{Kind: InputMemory, Memory: &m})
 }
 
-// checkSnapshotSize returns an error if a snapshot from the leader needs more memory than this member's limit, because the member could
-// not restart with it. There is one exception: the member has already stopped applying entries for lack of memory, and too few other
-// voters have space for more data to form a majority. The cluster then needs this member, so the snapshot is accepted.
+// checkSnapshotSize rejects a snapshot from the leader that exceeds this member's memory limit. The member could not restart with such
+// a snapshot.
+//
+// There is one exception, for a member that has already stopped applying entries for lack of memory. It accepts the snapshot if too few
+// other voters have free space to form a majority.
 func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 	s := r.state.Load()
 	limit := r.memoryLimit.Load()
@@ -27,6 +29,6 @@ func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 // Paused returns [State.Paused].
 func (r *Replica) Paused() bool { return r.state.Load().Paused }
 
-// HasRoomWithout reports whether this member knows that a majority of the voters, not counting the member id, has the memory and disk
-// space for more data.
+// HasRoomWithout reports whether the cluster can store more data without the member id. Enough other voters to form a quorum must be
+// known to have free memory and disk space.
 func (r *Replica) HasRoomWithout(id uint64) bool { return r.state.Load().hasRoomWithout(id) }

@@ -15,20 +15,19 @@ type Options struct {
 	// campaigns. Each follower adds a random time of up to the same length. The default
 	// is 10 heartbeat intervals; the minimum is 5.
 	ElectionTimeout time.Duration
-	// JumboFrames makes the member always test its connections with messages that fill a jumbo frame. By default, it does so only
-	// after it has sent or received a large message.
+	// JumboFrames makes the health probes to other members always as large as an Ethernet jumbo frame. By default, they are this large
+	// only after the member has sent or received a large message.
 	JumboFrames bool
 	// TickInterval is the resolution of timers. The default is a fifth of HeartbeatInterval.
 	TickInterval time.Duration
 	// NoLeaderTimeout is how long calls wait for a leader before they fail with
 	// ErrNoLeader. The default is 5 election timeouts.
 	NoLeaderTimeout time.Duration
-	// ReadLease enables read leases, which [Replica.LeaderRead] requires; see also
-	// [Replica.SetReadLease]. The clock rates of the members must differ by less than 1/8. A leader
-	// gets a lease only from a quorum of members that have this option.
+	// ReadLease enables read leases, which [Replica.LeaderRead] needs; see [Replica.SetReadLease]. A quorum of members must set it.
+	// Their clock rates must differ by less than 1/8.
 	//
-	// Also set the option if it may have been enabled before a restart. A lease from before the
-	// restart may still be valid, and the option prevents the member from voting during that time.
+	// After a restart, set ReadLease if the previous run may have had it set. The leader may still hold a lease from that run. With
+	// ReadLease, this member does not vote until that lease has expired.
 	ReadLease bool
 	// UncheckedRemovals lets a leader accept a configuration change even if no majority of the resulting voters responds.
 	UncheckedRemovals bool

@@ -19,7 +19,7 @@ type appliedWait struct {
 	waiters []*waiter
 }
 
-// waitFor completes the calls in waiters when the entry at index is applied.
+// waitFor arranges for the waiters to be woken once the log entry at index is applied. It does not block.
 func (p *progress) waitFor(index uint64, waiters ...*waiter) {
 	p.mu.Lock()
 	err := p.err
@@ -78,8 +78,8 @@ type readRounds struct {
 	err     error  // after close
 }
 
-// join adds a ReadIndex call to the calls that share the next read index request. start is true if w is the first of these calls and
-// no request is in progress, so that the caller must wake the core.
+// join queues the ReadIndex call w. All queued calls share the next read index request. If start is true, the caller must wake the Raft
+// loop to send that request.
 func (r *readRounds) join(w *waiter) (start bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,8 +90,8 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 	return r.id == 0 && len(r.next) == 1, nil
 }
 
-// concurrent returns the number of ReadIndex calls that wait for the next request. It returns 0 if a request is still in progress, or
-// if only one call waits.
+// concurrent returns the number of reads that wait for the next ReadIndex request. It returns 0 if only one read waits, or if the
+// previous request is still in progress.
 func (r *readRounds) concurrent() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,8 +101,8 @@ func (r *readRounds) concurrent() int {
 	return len(r.next)
 }
 
-// start starts a read request for the waiting calls, if there are any and no other
-// request is in progress.
+// start begins one ReadIndex request for all waiting reads, and returns its ID. It returns false if no read is waiting, or if a request
+// is already in progress.
 func (r *readRounds) start() (id uint64, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -53,7 +53,8 @@ type proposals struct {
 	timed   atomic.Bool // whether to record times; see Replica.SetTiming
 
 	mu sync.Mutex
-	// open collects new commands. sealed contains complete groups that wait for the Raft core.
+	// Commands are proposed in groups. The field open is the group to which new commands are added. The field sealed lists the finished
+	// groups that wait to be passed to Raft.
 	open        *pendingGroup
 	sealed      []*pendingGroup
 	termBound   []*pendingGroup          // groups with a required term
@@ -81,9 +82,8 @@ func (r *Replica) Pending() (count int, bytes int64) {
 	return r.proposals.count, r.proposals.bytes
 }
 
-// add appends a copy of cmd to the current group of commands. The parameter delay is the longest time for which cmd may wait for more
-// commands. The result wake is true if the caller must wake the Raft core: for the first command of a group, and when the group reaches
-// 16, 32, 64, … commands.
+// add appends a copy of cmd to the current batch of commands. cmd may wait up to the given delay for the batch to grow. The boolean
+// result tells the caller to wake the Raft loop. It is true for the first command of a batch, and at 16, 32, 64, … commands.
 func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, err error) {
 	w = newWaiter(&p.waiters)
 	p.mu.Lock()
@@ -131,7 +131,8 @@ func (p *proposals) delayPassed(g *pendingGroup) {
 	}
 }
 
-// admit adds a command of size bytes to the pending totals, or returns an error to reject it.
+// admit counts a new pending command and its size in bytes. It returns an error if the command is rejected, for example because too
+// many commands are pending.
 func (p *proposals) admit(size int) error {
 	if p.rejection != nil {
 		return p.rejection
@@ -179,8 +180,8 @@ func (p *proposals) reuse(groups []*Group) {
 	}
 }
 
-// openCount returns the number of commands in the group that currently collects new commands. It returns 0 while the batching timer of
-// that group runs; see the argument delay of [Replica.ProposeTimed].
+// openCount returns the number of commands in the unfinished group, p.open. It returns 0 while that group is deliberately held back to
+// collect more commands; see [Replica.ProposeTimed].
 func (p *proposals) openCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -213,7 +214,7 @@ func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
 	return p.submit(next)
 }
 
-// submit assigns the next sequence number to a group of commands for the Raft core.
+// submit gives the batch of commands g the next sequence number, and records it as submitted. It returns the [Group] to pass to [Core].
 func (p *proposals) submit(g *pendingGroup) *Group {
 	p.lastSeq++
 	g.group.Seq = p.lastSeq
@@ -222,7 +223,8 @@ func (p *proposals) submit(g *pendingGroup) *Group {
 	return &g.group
 }
 
-// addTermBound queues cmd in a group of its own. Only the leader of the given term may append cmd to the log.
+// addTermBound queues a command that only the leader of the given term may append to the log. The command is not batched with other
+// commands.
 func (p *proposals) addTermBound(term uint64, cmd []byte) (*waiter, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -236,8 +238,8 @@ func (p *proposals) addTermBound(term uint64, cmd []byte) (*waiter, error) {
 	return w, nil
 }
 
-// takeTermBound returns the next group of commands that only the leader of a specific term may append; see [Group.RequiredTerm]. It
-// returns nil if the Raft core has already received all such groups.
+// takeTermBound dequeues the next group of commands that is valid only in a specific Raft term; see [Group.RequiredTerm]. It returns
+// nil if no such group is waiting.
 func (p *proposals) takeTermBound() *Group {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -214,7 +214,8 @@ func (s *raftStorage) dropCache() {
 	s.bytes = 0
 }
 
-// mustEvictOldest reports whether the oldest cached entry exceeds the size limit, or was removed from the log.
+// mustEvictOldest reports whether the oldest entry must leave the cache. This is the case if the cache is too large, or if the log no
+// longer has that entry.
 func (s *raftStorage) mustEvictOldest() bool {
 	cached := len(s.cache) - s.head
 	tooLarge := cached > 1 && s.bytes > s.maxBytes
@@ -281,8 +282,8 @@ type sizeSample struct {
 	written int64
 }
 
-// bytesFrom returns the approximate size of the log from entry i on. Entries that were
-// written before the start of the process do not count.
+// bytesFrom returns the approximate total size of the log entries with index >= i. It counts only entries that were written since this
+// process started.
 func (s *raftStorage) bytesFrom(i uint64) int64 {
 	n, _ := slices.BinarySearchFunc(s.samples, i, func(a sizeSample, i uint64) int { return cmp.Compare(a.index, i+1) })
 	if n == 0 {

@@ -27,8 +27,8 @@ type Config struct {
 	// may be nil.
 	StateBytes func() int64
 	Log        Log
-	// Snapshots contains the snapshot at index 1 when an initial member starts for the first time;
-	// see [BootstrapSnapshot]. For a new member that joins a cluster, it is empty.
+	// Snapshots stores the member's snapshots. At the first start of a new cluster, it must contain a snapshot at index 1; see
+	// [BootstrapSnapshot]. A member that joins an existing cluster starts without snapshots.
 	Snapshots SnapshotStore
 	// Transport may be nil in a cluster of one member.
 	Transport Transport
@@ -36,7 +36,8 @@ type Config struct {
 	// Now returns the monotonic time in nanoseconds, including the time in which the
 	// computer was suspended. The default is CLOCK_BOOTTIME.
 	Now func() int64
-	// Wall returns the value of [Input.Wall]. The default returns 0.
+	// Wall returns the wall-clock time that a leader writes into log entries, in Unix milliseconds; see [Input.Wall]. The default
+	// function returns 0.
 	Wall func() int64
 	// Rank orders the voters for a leadership transfer without a target. Among the voters that are up to date,
 	// the one with the lowest rank becomes the leader. Rank may be nil, and must not block.

@@ -35,9 +35,10 @@ func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
 }
 
-// replaceLostSnapshot is called when the snapshot at index could not be sent to a follower. If that snapshot was the newest one and was
-// discarded as damaged, replaceLostSnapshot requests a new one, because the follower would otherwise have to wait for the next regular
-// snapshot. A member with [FaultQuarantined] takes no snapshot, because its data in memory may be wrong.
+// replaceLostSnapshot is called after a snapshot could not be sent to a follower. If that snapshot was discarded as damaged, it
+// requests a new one. The follower then need not wait for the next regular snapshot.
+//
+// It does nothing on a quarantined member, whose data may be wrong.
 func (r *Replica) replaceLostSnapshot(index uint64) {
 	list := r.cfg.Snapshots.List()
 	isLost := len(list) == 0 || list[0].Index < index
@@ -59,7 +60,7 @@ func (s *incomingSnapshot) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// encodeSizes returns the context of a snapshot message: Size and Memory as unsigned varints.
+// encodeSizes encodes s.Size and s.Memory as unsigned varints, for the Context field of a Raft snapshot message.
 func encodeSizes(s SnapshotInfo) []byte {
 	b := binary.AppendUvarint(nil, uint64(s.Size))
 	return binary.AppendUvarint(b, uint64(s.Memory))

@@ -23,8 +23,8 @@ func restore(cfg Config, index uint64) error {
 	}
 	err = cfg.Machine.Restore(rd)
 	if err != nil {
-		// Read the rest of the file to get the error of the reader, because Machine.Restore may not have wrapped it. The type of that
-		// error distinguishes a damaged file from other failures.
+		// Find out whether Restore failed because the file is damaged. Only the type of the reader's error shows this, and Restore may
+		// not have wrapped that error. So read the rest of the file to get it.
 		_, readErr := io.Copy(io.Discard, rd)
 		err = cmp.Or(readErr, err)
 	}
@@ -149,16 +149,16 @@ func (r *Replica) createSnapshot(info SnapshotInfo, hash uint64, write func(io.W
 	return m, list[len(list)-1].Index, nil
 }
 
-// removeOldSnapshots considers the snapshots whose index is at most the given index, and removes all of them except the newest. It is
-// called before a new snapshot is written, so that the disk never contains more than two snapshots.
+// removeOldSnapshots keeps the newest snapshot at or below index, and removes all older ones. It runs before a new snapshot is written,
+// so that the disk never contains more than two snapshots.
 func (r *Replica) removeOldSnapshots(index uint64) {
 	if err := r.removeOldFiles(index); err != nil {
 		r.cfg.Logger.Warn("cannot remove old snapshots", "error", err)
 	}
 }
 
-// removeOldFiles frees disk space for the next snapshot. Of the snapshots whose index is at most the given index, it retains only the
-// newest. It then lets the core remove the log entries that only the removed snapshots needed.
+// removeOldFiles frees disk space for the next snapshot. It finds the newest snapshot at or before index, and deletes all older ones.
+// It then tells [Core] to remove the log entries that only the deleted snapshots needed.
 func (r *Replica) removeOldFiles(index uint64) error {
 	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
 		return err
@@ -173,8 +173,8 @@ func (r *Replica) snapshotsUpTo(index uint64) []SnapshotMeta {
 	return slices.DeleteFunc(r.cfg.Snapshots.List(), func(m SnapshotMeta) bool { return m.Index > index })
 }
 
-// RemoveOldSnapshots considers the snapshots whose index is at most the given index, and retains only the newest n of them. It retains all
-// snapshots with a higher index, because these were received from a leader and are not installed yet.
+// RemoveOldSnapshots keeps the newest n snapshots at or before index, and deletes the older ones. Snapshots after index also remain:
+// they were received from a leader and are not installed yet.
 func RemoveOldSnapshots(s interface {
 	List() []SnapshotMeta
 	Retain(n int) error

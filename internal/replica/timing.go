@@ -8,8 +8,8 @@ import (
 // Timing contains the times at which a proposal or log entry reached each stage on this
 // member. Unknown times are zero.
 type Timing struct {
-	// Queued is the time at which the core accepted the proposal. For a log entry, it is the time
-	// at which the log write was queued.
+	// Queued is the time at which the Raft loop accepted the proposal. If the Timing describes a log entry, it is the time at which the
+	// entry was queued for writing.
 	Queued time.Time
 	// Logged is the time at which the entry became durable on this member.
 	Logged time.Time
@@ -43,8 +43,8 @@ func (p *proposals) now() time.Time {
 	return time.Now()
 }
 
-// recordedWrites is the number of recent log writes whose times are stored. The times are needed
-// until the written entries are applied, which usually happens within fewer writes.
+// recordedWrites is the number of recent log writes whose timestamps are kept. A write's timestamps are needed until its entries are
+// applied. That usually happens within the next 256 writes.
 const recordedWrites = 256
 
 // EntryTimes records the times of recent log entries. The zero value is ready for use.

@@ -118,7 +118,7 @@ type raftHeader struct {
 	promised bool
 }
 
-// wireKindOf returns the kind of the header that a message of raft must have.
+// wireKindOf returns which kind of header is used to send a Raft message of the type t.
 func wireKindOf(t raftpb.MessageType) wireKind {
 	switch t {
 	case raftpb.MsgHeartbeat:
@@ -158,11 +158,11 @@ func decodeRaftHeader(e envelope) raftHeader {
 	return raftHeader{kind: e.kind}
 }
 
-// forwardMessage carries a [Group] of commands from a follower to the leader of a term. The field stream numbers these groups
+// forwardMessage carries a batch of commands ([Group]) from a follower to the leader. The field "stream" numbers the batches
 // consecutively.
 //
-// A message without commands has a special meaning. If stream is 0, the message asks which number the leader expects next. Otherwise,
-// it cancels all groups with numbers up to stream.
+// A message without commands has a special meaning. If stream is 0, it asks which number the leader expects next. Otherwise it cancels
+// all batches up to that number.
 type forwardMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower

@@ -31,8 +31,8 @@ const (
 	jumboProbeBytes = 8900 // fits into one jumbo frame, because virtual switches check no MTU for offloaded segments
 )
 
-// isHealthMessage reports whether a message of the kind wireForward is a message of the failure detector instead of forwarded commands.
-// The failure detector marks its messages with the term 0.
+// isHealthMessage tells messages of the failure detector from forwarded commands. Both use the message kind wireForward, but the
+// failure detector sets the term to 0.
 func isHealthMessage(e envelope) bool { return e.readUint64() == healthTerm }
 
 // readHealthKind reads the first two fields of a message of the failure detector: the term, which is always 0, and the kind of the
@@ -47,8 +47,8 @@ func (e *envelope) readHealthKind() healthKind {
 type noticeMessage struct {
 	condition condition
 	applied   uint64
-	// memory is the size of the sender's state in bytes, or its available memory if it is paused for lack of memory; see
-	// [Core.announcedMemory]. Older versions of Concord send 0.
+	// memory is normally the size of the sender's replicated state, in bytes. A sender that is paused for lack of memory reports its
+	// available memory instead; see [Core.announcedMemory]. Older versions of Concord send 0.
 	memory uint64
 }
 
@@ -72,8 +72,8 @@ type probeMessage struct {
 	minSize int // the sender pads the message with zeros to this number of bytes
 }
 
-// encode returns the encoded probe. now is the current time on the sender's clock [Core.runTime], from which encode computes the age
-// of each report.
+// encode serializes m. The age of each health report in m is computed from the parameter "now", which is the sender's current
+// [Core.runTime].
 func (m probeMessage) encode(now int64) []byte {
 	b := startPayload(wireForward, m.minSize, healthTerm, uint64(kindProbe), unusedField, unusedField, uint64(len(m.reports)))
 	for _, r := range m.reports {
@@ -82,8 +82,8 @@ func (m probeMessage) encode(now int64) []byte {
 	return b[:max(m.minSize, len(b))]
 }
 
-// decodeProbe returns the health reports in a probe. now is the current time on the receiver's clock [Core.runTime], with which
-// decodeProbe converts the age of each report into a timestamp.
+// decodeProbe returns the health reports in a probe message. The message contains the age of each report, which is converted to a local
+// timestamp. For this, now must be the current value of [Core.runTime].
 func decodeProbe(e envelope, now int64) ([]report, error) {
 	e.readUint64() // unusedField
 	e.readUint64() // unusedField
@@ -106,8 +106,8 @@ type condition struct {
 	paused bool
 }
 
-// In an encoded condition, the lowest byte is the field fault, and the second byte is the field departure. The following bits are the
-// boolean fields.
+// These constants define how a member's health (type condition) is encoded in a uint64. Bits 0-7 hold condition.fault, and bits 8-15
+// hold condition.departure. Each boolean field has one of the following bits.
 const (
 	departureShift = 8
 

@@ -11,9 +11,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// ChangeAddrs writes the given settings to the settings file. It also replaces an endpoint in the machine's profile: the parameter from is
-// the old address, and the parameter to is the new one, or "" for no change. After an error, both files are unchanged. The function undo
-// restores each of the two files, unless it was changed again in the meantime.
+// ChangeAddrs writes the changes to the settings file. In the machine's client profile, it also replaces the endpoint "from" with "to",
+// unless "to" is empty. After an error, both files are unchanged. The returned function reverts the changes, but skips a file that was
+// modified again.
 func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (undo func() error, err error) {
 	paths := []string{l.ProfileFile(cluster), l.SettingsFile()}
 	before := readAll(paths)

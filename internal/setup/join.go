@@ -25,23 +25,24 @@ const (
 
 // Joiner is a machine that wants to become a member.
 type Joiner struct {
-	// Name is the name of the new member, and RootToken an access token that gets the role root.
+	// Name is the name of the new member. RootToken is the machine's new access token, to which the cluster gives the role root.
 	Name, RootToken string
 	// Listeners contains the open ports of the new member.
 	Listeners []net.Listener
-	// PeerAddrs returns the addresses that the member advertises if it reaches the cluster at seed.
+	// PeerAddrs returns the peer addresses that the new member advertises. The argument seed is the address at which it has reached the
+	// cluster.
 	PeerAddrs func(seed string) []string
 }
 
 // Joined contains a member's response to a join request, and the addresses at which the joining machine has reached the cluster.
 type Joined struct {
 	*wire.JoinResponse
-	// Endpoint is a client address, and Seed a peer address as IP:PORT.
+	// Endpoint is a member's address for clients. Seed is a member's address for peers, as IP:PORT.
 	Endpoint, Seed string
 }
 
-// Join exchanges a join token for the keys of its cluster. Only a server with a certificate of the pinned
-// authority receives the join token.
+// Join exchanges a join token for the cluster's cryptographic keys. The token identifies the cluster's certificate authority. Join
+// sends the token only to a server with a certificate from that authority.
 func (j *Joiner) Join(ctx context.Context, token *invitation.Token) (*Joined, error) {
 	id, err := kv.ParseSecretToken(j.RootToken)
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package setup writes the files with which 'concord init --start' and 'concord join' make a machine a member,
-// and starts its service.
+// Package setup turns a machine into a member, for 'concord init --start' and 'concord join'. It writes the member's files and starts
+// its service.
 //
-// The first file is the [State], which contains everything that the other files need. A command that is
-// interrupted later can therefore be repeated. The last step removes the secrets from the state.
+// It saves the [State] first. All other files can be created from it, so an interrupted command can be repeated. The last step removes
+// the secrets from the State.
 package setup
 
 import (
@@ -33,7 +33,8 @@ const (
 type Layout struct {
 	// Dir is the absolute path of the directory that contains the member's settings file, its setup state and its keys directory.
 	Dir string
-	// Service is true if systemd runs the member. Otherwise Dir also contains the data and the profile.
+	// Service is true if the member runs as a systemd service. If it is false, the member's data and the client profile are also stored
+	// in Dir.
 	Service bool
 
 	uid, gid int // of the service
@@ -72,7 +73,7 @@ func (l Layout) SettingsFile() string { return filepath.Join(l.Dir, "concord.yam
 // StateFile returns the path of the [State].
 func (l Layout) StateFile() string { return filepath.Join(l.Dir, "setup.json") }
 
-// KeysDir returns the directory with the secret and the authority.
+// KeysDir returns the directory that contains the cluster secret and the certificate authority.
 func (l Layout) KeysDir() string { return filepath.Join(l.Dir, keysDir) }
 
 // ProfileFile returns the path of the machine's profile.
@@ -109,7 +110,8 @@ func (l Layout) DataDir(setting, cluster, member string) string {
 	return l.Resolve(setting)
 }
 
-// CheckNoData returns an error if the member would find the data of a cluster. setting is as for [Layout.DataDir].
+// CheckNoData returns an error if the data directory already contains the data of a member. The argument is the configured data
+// directory, or "" for the default; see [Layout.DataDir].
 func (l Layout) CheckNoData(setting string) error {
 	dirs := []string{l.Resolve(setting)}
 	if setting == "" {
@@ -130,8 +132,8 @@ func (l Layout) CheckNoData(setting string) error {
 	return nil
 }
 
-// SetAsideIdentity moves away the files in dir, because a restore needs an empty directory. It is for the identity files of a member that
-// was started but has never joined a cluster. dir must not contain the data of a cluster.
+// SetAsideIdentity empties dir for a restore, by moving its files away. Use it only if the member was started but never joined a
+// cluster, so that dir contains no cluster data.
 func SetAsideIdentity(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, memberfile.Name)); err != nil {
 		return nil // the restore reports other problems
@@ -161,7 +163,8 @@ func (l Layout) MakeDir(dir string) error {
 	return l.GiveToService(dir)
 }
 
-// GiveToService makes the service the owner of a directory and its content. It follows no links in dir.
+// GiveToService makes the user of Concord's systemd service the owner of dir and its content. It does not follow symbolic links in dir.
+// It does nothing if the member does not run as that service.
 func (l Layout) GiveToService(dir string) error {
 	if !l.Service {
 		return nil

@@ -32,8 +32,8 @@ func (p probe) sameMachine() bool {
 	return p.remote.Addr().IsLoopback() || p.remote.Addr() == p.local.Addr()
 }
 
-// findCluster probes the addresses in the token. seed is a peer address that accepts connections; the new member cannot
-// join without one. endpoints contains the client addresses to try, beginning with those that accept connections.
+// findCluster tests which addresses in the join token are reachable. The result seed is a reachable peer address, which the new member
+// needs to join. The result endpoints lists the client addresses, reachable ones first.
 func (j *Joiner) findCluster(ctx context.Context, token *invitation.Token) (seed probe, endpoints []string, err error) {
 	var peers, clients []probe
 	var both sync.WaitGroup
@@ -116,8 +116,8 @@ func addrPort(addr net.Addr) netip.AddrPort {
 	return parsed
 }
 
-// checkNotLoopback rejects a member with only loopback addresses if the cluster is on another machine. The
-// member that receives the request cannot detect this, because it would connect to its own machine.
+// checkNotLoopback returns an error if a joining member has only loopback addresses, but the cluster runs on another machine. The
+// cluster cannot test this itself: a connection to such an address would reach its own machine.
 func checkNotLoopback(addrs []string, seed *probe) error {
 	external := func(addr string) bool {
 		host, _, _ := net.SplitHostPort(addr) // the settings were checked

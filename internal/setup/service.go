@@ -30,8 +30,8 @@ func CheckService(ctx context.Context) error {
 	return err
 }
 
-// StartService enables the service, and starts it unless it runs. It does not wait for the member. If
-// restart is true, a running member is stopped first.
+// StartService enables and starts the member's systemd service. It does not wait until the member is ready. A service that is already
+// running is restarted only if restart is true.
 func StartService(ctx context.Context, restart bool) error {
 	if _, err := systemctl(ctx, "enable"); err != nil {
 		return err

@@ -15,13 +15,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Setting is a change of the settings file. Without values, the setting is removed.
+// Setting is one change to the settings file. If its field Values is empty, the setting is removed from the file.
 type Setting struct {
 	Name   string   `json:"name"`
 	Values []string `json:"values"`
 }
 
-// Settings is a list of changes, in the order in which new settings are written.
+// Settings is a list of changes to the settings file. Settings that the file does not contain yet are appended in the order of this
+// list.
 type Settings []Setting
 
 // Set returns the list with another change.

@@ -34,7 +34,7 @@ type State struct {
 	Cluster string `json:"cluster"`
 	// ClusterID is empty until the first member has created its data.
 	ClusterID string `json:"cluster_id,omitempty"`
-	// First is true on the machine on which the cluster was created, and Backup is the file of --restore.
+	// First is true if the cluster was created on this machine. Backup is the backup file that was passed to the flag --restore.
 	First  bool   `json:"first,omitempty"`
 	Backup string `json:"backup,omitempty"`
 	// Selection contains the flags, such as --at, that have selected which cluster state to restore from Backup.
@@ -73,7 +73,7 @@ func (s *State) Phase() Phase {
 type Pending struct {
 	Keys     Keys     `json:"keys"`
 	Settings Settings `json:"settings"`
-	// NewKeys is true if this machine has created the keys.
+	// NewKeys is true if the cluster's cryptographic keys were generated on this machine.
 	NewKeys bool `json:"new_keys,omitempty"`
 	// Member is the name of the member, and DataDir its setting data-dir.
 	Member  string `json:"member"`
@@ -90,14 +90,14 @@ type Keys struct {
 	AuthorityKey string `json:"authority_key"`
 }
 
-// NewKeys creates the keys of a cluster. version is 1 for the first keys. A higher version becomes part of
-// the authority's name, because OpenSSL finds an authority by its name, so the names must differ.
+// NewKeys creates a cluster secret and a certificate authority (CA). The first keys of a cluster have version 1. Higher versions are
+// appended to the CA name. The names must differ, because OpenSSL looks up a CA by name.
 func NewKeys(cluster string, version int) (Keys, error) {
 	authority, err := certs.NewKeys(strings.TrimSuffix(fmt.Sprint(cluster, " authority ", version), " 1"), certs.AuthorityLifetime)
 	return Keys{Secrets: secret.New(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
 }
 
-// Check returns an error if a member cannot use the keys.
+// Check returns an error if the cluster secret is empty, or if the certificate authority is invalid.
 func (k *Keys) Check() error {
 	if len(textfile.Lines([]byte(k.Secrets))) == 0 {
 		return errors.New("the cluster secret is empty")
@@ -106,7 +106,7 @@ func (k *Keys) Check() error {
 	return err
 }
 
-// LoadState returns the state, or nil if the machine was not set up.
+// LoadState reads the file that records how this machine was set up as a member. It returns nil if the machine was not set up.
 func (l Layout) LoadState() (*State, error) {
 	data, err := os.ReadFile(l.StateFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -136,7 +136,7 @@ func (l Layout) SaveState(s *State) error {
 	return atomicfile.ReplaceSecret(l.StateFile(), append(data, '\n'))
 }
 
-// HasKeys reports whether the directory of the keys contains a file.
+// HasKeys reports whether the directory for the member's cryptographic keys contains any file.
 func (l Layout) HasKeys() (bool, error) {
 	entries, err := os.ReadDir(l.KeysDir())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -189,7 +189,8 @@ func (l Layout) CheckWritable(dataSetting string) error {
 	return err
 }
 
-// Finish writes the keys, the settings and the client profile in s.Pending to their files. It then clears s.Pending and saves s.
+// Finish completes the setup of a machine. It writes the cryptographic keys, the settings and the client profile from s.Pending to
+// their files. It then clears s.Pending and saves s.
 func (l Layout) Finish(s *State) error {
 	p := s.Pending
 	if err := l.writeKeys(&p.Keys); err != nil {
@@ -250,7 +251,7 @@ func (l Layout) setAsideRotatedKeys() error {
 	return vfs.OS().SyncDir(filepath.Dir(dir))
 }
 
-// keepOtherProfile renames a profile that has the name of the cluster but belongs to another cluster. It may
+// keepOtherProfile protects the profile of another cluster with the same name from being overwritten. It renames that file, which may
 // contain the only copy of a token.
 func (l Layout) keepOtherProfile(s *State) error {
 	old, err := profile.Load(l.ProfileFile(s.Cluster))

@@ -257,8 +257,8 @@ func accessRevoke(a *tokenEnv) {
 	a.wantError("end of the watch", <-done, kv.ErrInvalidAuthToken)
 }
 
-// A token expires in cluster time. Its watches must end then, even if no key changes.
-// Other tokens remain valid.
+// accessExpire tests that the expiry of an access token ends its watches, even if no key changes. Other tokens must remain valid.
+// Tokens expire in cluster time.
 func accessExpire(a *tokenEnv) {
 	long, _ := a.create(kv.NewAccessToken{Roles: []string{"reader"}, TTL: time.Hour})
 	short, _ := a.create(kv.NewAccessToken{Roles: []string{"reader"}, TTL: 2 * time.Second})

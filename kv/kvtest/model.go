@@ -41,8 +41,7 @@ const (
 
 type modelClient struct {
 	results map[uint64]kv.TxnResult
-	// The field forgotten is the highest sequence number among the requests whose results are no
-	// longer retained.
+	// forgotten is the highest sequence number of a request whose saved result was discarded.
 	forgotten uint64
 	last      kv.Time
 }

@@ -73,9 +73,8 @@ func setHeaders(res *kv.TxnResult, h kv.Header) {
 	}
 }
 
-// The method branch evaluates the comparisons of t and returns the operations of the selected
-// branch. The comparisons of nested transactions also see the state before the transaction, because
-// m.keys does not change until the outermost transaction ends.
+// branch returns t.Success if all comparisons of t hold, and otherwise t.Failure. Comparisons always see the state from before the
+// outermost transaction, because m.keys is updated only at its end.
 func (m *Model) branch(t *kv.Txn) (ops []kv.Op, succeeded bool) {
 	for i := range t.Compare {
 		if !m.holds(&t.Compare[i]) {

@@ -85,8 +85,7 @@ func (d *comparison) run(steps int) {
 func (d *comparison) compareWatch(ctx context.Context, w kv.WatchRequest) {
 	name := fmt.Sprintf("watch [%q,%q) from %d, no put %v, no delete %v, previous %v", w.Key, w.End, w.Start, w.NoPut, w.NoDelete, w.PrevKV)
 	d.done = append(d.done, name)
-	// Request one progress notification. The watch on the reference store (d.model) yields it as
-	// the last batch.
+	// Request one progress notification. It marks the end of the expected events, because the reference store sends it last.
 	w.ProgressRequests = requests(1)
 	var want []string
 	for batch, err := range d.model.Watch(ctx, w) {

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// serviceConfig returns the client's default service config, and adds the given load balancing policy unless the config names
-// one. The resolver must pass on the default, because gRPC ignores it if a resolver provides a service config. Without a
-// policy, gRPC would send all calls to one instance.
+// serviceConfig returns a gRPC service config with load balancing. Without load balancing, gRPC would send all calls to one instance.
+// The result replaces the client's default config, so it starts as a copy of that config. The given policy is added only if the default
+// has none.
 func serviceConfig(cc resolver.ClientConn, policy string) string {
 	var config map[string]json.RawMessage
 	if json.Unmarshal([]byte(defaultServiceConfig(cc)), &config) != nil || config == nil {

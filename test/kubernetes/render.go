@@ -66,8 +66,8 @@ func (r *release) render() (map[string]string, error) {
 	return r.renderChart(chart)
 }
 
-// renderChart renders a chart that is Concord's chart or contains it. The name of a template of a
-// dependency starts with the path of this dependency.
+// renderChart renders Concord's Helm chart, or a parent chart that depends on it. It returns the manifests by template name. For a
+// subchart, these names start with the subchart's path.
 func (r *release) renderChart(chart *chartv2.Chart) (map[string]string, error) {
 	values, err := util.ToRenderValues(chart, r.values, common.ReleaseOptions{Name: r.name, Namespace: namespace, IsInstall: true}, nil)
 	if err != nil {
@@ -84,7 +84,8 @@ func (r *release) renderChart(chart *chartv2.Chart) (map[string]string, error) {
 	return manifests, err
 }
 
-// lookup returns an installed service, or an empty map as Helm does for a missing object.
+// lookup imitates Helm's template function "lookup", for Kubernetes Services only. Like Helm, it returns an empty map if the object
+// does not exist.
 func (r *release) lookup(_, kind, inNamespace, name string) (map[string]any, error) {
 	for _, s := range r.installed {
 		if kind == "Service" && s.Namespace == inNamespace && s.Name == name {
@@ -112,8 +113,8 @@ func template(name string, flags ...string) (map[string]string, error) {
 	return r.render()
 }
 
-// Manifests returns the content of the files in deploy/kubernetes, by their path from this directory. They
-// are the output of the chart without a namespace, so that 'kubectl apply' can select one.
+// Manifests renders the Helm chart, and returns the content for each file in deploy/kubernetes. The paths are relative to this package.
+// The manifests name no namespace, so that 'kubectl apply' can select one.
 func Manifests() (map[string]string, error) {
 	const header = "# Generated from " + chartDir + " by 'go -C test/kubernetes generate'. See docs/guides/kubernetes.md.\n"
 	plain, err := template("concord")

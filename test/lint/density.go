@@ -43,8 +43,8 @@ func (t *tree) withoutRawStrings(f *file) (out []byte) {
 	return append(out, f.source[next:]...)
 }
 
-// checkIfHeaders reports if statements that begin with an action or an assignment, which a reader easily misses.
-// A declaration is permitted, because it changes nothing outside the statement.
+// checkIfHeaders reports each "if" statement that has a side effect before its condition, as in "if x = f(); x > 0". Readers easily
+// miss it. A declaration with := is allowed, because it changes nothing outside the statement.
 func checkIfHeaders(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {
@@ -71,7 +71,7 @@ func hidesChange(s *ast.IfStmt) bool {
 	return false
 }
 
-// handlesError reports whether the last target of the assignment is a variable for an error, which the condition uses.
+// handlesError reports whether the assignment sets an error variable that the condition then tests, as in "x, err = f(); err != nil".
 func handlesError(assignment *ast.AssignStmt, condition ast.Expr) bool {
 	target, ok := assignment.Lhs[len(assignment.Lhs)-1].(*ast.Ident)
 	if !ok || !strings.HasSuffix(strings.ToLower(target.Name), "err") {

@@ -12,8 +12,8 @@ import (
 // deterministic lists the packages whose results must depend only on their input.
 var deterministic = []string{"internal/state/machine", "internal/state/mvcc", "internal/state/lease", "internal/state/auth", "internal/cluster/bootstrap", "internal/replica"}
 
-// corePrefix maps packages to a file name prefix: only files with this prefix must be deterministic.
-// The other files of these packages use clocks and goroutines.
+// corePrefix lists the packages in which only some files must be deterministic. The map value is the name prefix of these files. The
+// other files may use clocks and goroutines.
 var corePrefix = map[string]string{"internal/replica": "core", "internal/cluster/bootstrap": "machine"}
 
 func inCore(dir, name string) bool { return strings.HasPrefix(name, corePrefix[dir]) }

@@ -18,8 +18,8 @@ var libraryErrors = []string{
 	"service/check.go",                         // encoding/json
 }
 
-// shortensErrors is a file that may examine the text of errors, because it removes repeated parts from a message before
-// printing it.
+// shortensErrors is the path of a file that is exempt from the rule against inspecting error texts. That file needs the texts to remove
+// repeated parts before printing them.
 const shortensErrors = "internal/cli/clierr/errors.go"
 
 var searchFunction = regexp.MustCompile(`^(Contains|Has(Prefix|Suffix)|(Last)?Index|Cut|EqualFold|MatchString|FindString)`)
@@ -84,8 +84,8 @@ func (texts errorTexts) isMessage(e ast.Expr) bool {
 var embedded = strings.Fields(`. kv client config coord history service server internal/api/wire internal/cluster internal/journal
 	internal/member internal/setup/profile internal/registry internal/replica internal/state internal/storage`)
 
-// statusReports lists the functions that write the cluster status for operators. Their texts may suggest a concord command,
-// because they are not error messages.
+// statusReports lists the functions that describe the cluster status to operators. They are exempt from the rule that error messages
+// must not suggest a concord command.
 var statusReports = []string{"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.repairAdvice", "kv.majorityAdvice"}
 
 // checkCommandAdvice reports string literals that mention a concord command in the packages that other programs use as libraries.

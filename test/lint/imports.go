@@ -52,7 +52,7 @@ var mayImport = map[string]string{
 	"schema":                  "kv internal/config/keyschema internal/layout/keyclass",
 	"service":                 anyStore + "service internal/registry/target",
 
-	// The next layer builds on package kv: the API packages, which must not import each other, and the client and the server for these APIs.
+	// The API packages, the client and the server form the layer above package kv. The API packages must not import each other.
 	"internal/api":      anyStore + "coord history service",
 	"internal/api/gate": anyStore + "internal/api/oidc",
 	"internal/api/etcdapi": anyStore + "internal/api/etcdapi/... internal/api/extension internal/api/gate internal/api/grpcwrap " +
@@ -66,7 +66,8 @@ var mayImport = map[string]string{
 		"internal/telemetry/metrics",
 	"server": anyStore + "internal/api/... internal/server/... internal/setup/certs internal/telemetry/metrics",
 
-	// The following packages connect a member with the APIs. CLI commands may use the HTTP API only through package client.
+	// Allowed imports of the top-level packages, which combine a member with its APIs. CLI commands may use the HTTP API only through
+	// package client.
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
 		"internal/member/... internal/registry internal/sys/logqueue",
 	"examples": ". embedded",

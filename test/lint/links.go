@@ -99,7 +99,8 @@ func checkMakeTargets(t *tree) []finding {
 	return out
 }
 
-// etcdTestsPage names the tests of etcd. TestList in its directory compares these names with etcd's source.
+// etcdTestsPage is the document that lists etcd's own tests. The test TestList, in the same directory, checks this list against etcd's
+// source code.
 const etcdTestsPage = "test/compat/commonapi/ETCD-TESTS.md"
 
 // checkTestNames reports names such as `TestRestart` in Markdown files that no test file declares.
@@ -121,8 +122,8 @@ func checkTestNames(t *tree) []finding {
 	return out
 }
 
-// declaredTests returns the names of the test functions of all modules. It searches the texts, because
-// nested modules have no syntax trees.
+// declaredTests returns the names of the test functions in all Go modules of the repository. It uses a regular expression, because the
+// linter does not parse every module.
 func declaredTests(t *tree) map[string]bool {
 	names := map[string]bool{}
 	for _, file := range t.texts {

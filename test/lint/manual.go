@@ -15,7 +15,8 @@ var (
 	pageName = regexp.MustCompile(`([\w./-]*?)\b(docs/[\w/-]+\.md|[A-Z][A-Z-]+\.md)`)
 	// uncheckedBlock matches shell examples whose output .ci/manual does not check.
 	uncheckedBlock = regexp.MustCompile("(?m)^```(sh|shell|bash)$")
-	// kubernetesBlock matches the start of an example that test/kubernetes runs, and .ci/manual does not.
+	// kubernetesBlock matches the start of a kubectl or helm example in the manual. These examples are run by test/kubernetes instead
+	// of the script .ci/manual.
 	kubernetesBlock = regexp.MustCompile("(?m)^```shell\n(kubectl|helm) ")
 )
 
@@ -25,7 +26,8 @@ const movedPage = "# This page has moved\n"
 // guidesWithOwnTests are not run by .ci/manual.
 var guidesWithOwnTests = []string{"kubernetes.md", "python.md", "typescript.md"}
 
-// checkPages reports pages that are misplaced or missing in their index, and guides with untested examples.
+// checkPages checks the pages of the manual. Each must be in a subdirectory of docs, and be listed in the README.md there. Guides must
+// not contain untested examples.
 func checkPages(t *tree) (out []finding) {
 	for _, file := range t.texts {
 		dir, name := path.Split(file.path)
@@ -52,8 +54,8 @@ func checkPages(t *tree) (out []finding) {
 // withInventedPages lists the test files that mention pages of the manual that do not exist, as test data.
 var withInventedPages = []string{"test/lint/rules_test.go", "test/lint/manual_test.go", "tools/packages/markdown_test.go"}
 
-// checkPageNames reports paths of missing pages in code, scripts and charts. It also reports paths of pages
-// in help texts and messages, because a user who has only the program cannot open them.
+// checkPageNames checks references to manual pages in code, scripts and charts. Each page must exist. Help texts and messages must not
+// refer to a page by its file path, because users may have only the executable.
 func checkPageNames(t *tree) (out []finding) {
 	for _, file := range t.texts {
 		if path.Ext(file.path) == ".md" || slices.Contains(withInventedPages, file.path) {

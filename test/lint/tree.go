@@ -15,7 +15,7 @@ import (
 // module is the path of this module.
 const module = "github.com/concord-kv/concord"
 
-// programsModule is the only nested module to which all rules apply.
+// programsModule is a nested Go module that is linted like the main module. The Go files of other nested modules are not parsed.
 const programsModule = "test/programs"
 
 // tree contains the text files of a checkout, and the syntax trees of the Go files in the

@@ -174,10 +174,10 @@ func (c *cluster) rebuildFrom(reader *series.Reader, at time.Time) (kv.Status, e
 	return rebuilt.Status(), checkRestoredTime(at, rebuilt, c.raft.appliedAt(index), c.raft.appliedAt(index+1))
 }
 
-// checkRestoredTime checks a state that was restored from backups for the time at. The state must contain no change from after
-// this time. It may lack a change from more than 5 s before this time only if the restore warns of missing changes. lastChange
-// is the time when the cluster applied the last restored log entry, and nextChange is the time when it applied the following
-// entry.
+// checkRestoredTime checks a point-in-time restore. The restored state must contain no change from after the requested time. It may
+// lack the changes of the last 5 s; if it lacks older ones, the restore must warn.
+//
+// lastChange and nextChange are the times at which the cluster applied the last restored entry and the next one.
 func checkRestoredTime(at time.Time, rebuilt *series.Rebuilt, lastChange, nextChange time.Time) error {
 	const precision = 5 * time.Second               // during a failure
 	if lastChange.After(at.Add(time.Millisecond)) { // backups store milliseconds

@@ -61,8 +61,8 @@ type watchRecord struct {
 type keyWatch struct {
 	watchRecord
 	key string
-	// memberSawAll is true if a single member has served the watch, and has loaded no snapshot in this time. Only such a member
-	// can know that the compacted revisions contained no event for the key, and must then keep the watch open.
+	// memberSawAll is true if a single member served the watch, and loaded no snapshot during that time. Such a member knows which
+	// revisions changed the key. Compacting other revisions must then not end the watch.
 	memberSawAll bool
 }
 
@@ -75,8 +75,8 @@ type watchBatch struct {
 type expiry struct {
 	key string
 	ttl time.Duration
-	// age is an upper bound for how long the key lived after its TTL last started. It is measured from the start of the request
-	// that set or renewed the TTL to the end of the read that no longer found the key.
+	// age is an upper bound for how long the key lived after its TTL last started. It runs from the start of the request that set or
+	// renewed the TTL. It ends when a read has found the key missing.
 	age time.Duration
 }
 
@@ -161,8 +161,8 @@ func checkRejected(rejected map[string]error, changes []change) error {
 	return nil
 }
 
-// check returns an error if the single-key watch w has omitted or reordered changes, or if a compaction ended it without need.
-// The argument contains the expected changes, which the watches of the whole key space have delivered.
+// check returns an error if the watch w has missed or reordered changes of its key. It is also an error if a compaction has ended w
+// unnecessarily. The argument lists the expected changes of all keys, by revision.
 func (w keyWatch) check(all map[kv.Revision][]change) error {
 	if len(w.batches) == 0 {
 		return nil
@@ -256,9 +256,8 @@ func provenChanges(operations []lincheck.Operation) (changes []change) {
 	return changes
 }
 
-// checkDelivered returns an error if a change in proven, which a client has observed, is missing from the watch events of its
-// revision. It skips revisions that no watch has delivered, because they may have been compacted before a watch could read
-// them.
+// checkDelivered checks that the watches have delivered every change in the second argument. Clients have observed these changes, so
+// they certainly happened. It skips revisions for which no watch has any event, because they may have been compacted too early.
 func checkDelivered(delivered map[kv.Revision][]change, proven []change) error {
 	for _, c := range proven {
 		if events, known := delivered[c.revision]; known && !slices.Contains(events, c) {

@@ -26,8 +26,8 @@ type raftChecker struct {
 	hashes     map[uint64]uint64       // of the state, by index
 	lastChange uint64                  // the highest index of a membership change
 	votes      map[ballot]kv.MemberID
-	// forbidden contains the member IDs that must never send a Raft message again, each with the reason. These members have lost
-	// votes or log entries, and are able to detect this loss.
+	// forbidden lists the members that must never send a Raft message again, each with the reason. They have lost votes or log entries,
+	// and are expected to notice this themselves.
 	forbidden map[kv.MemberID]string
 	appends   map[[2]kv.MemberID]repeatedAppend // by leader and follower
 	suspended bool                              // while a disaster breaks the conditions of Raft
@@ -45,8 +45,8 @@ type repeatedAppend struct {
 	copies      int
 }
 
-// maxCopies is how often in a row a leader may send the same log entries to a follower. Lost messages cause far fewer
-// repetitions, because a leader resends entries only after a response from the follower.
+// maxCopies is how many times in a row a leader may send the same entries to a follower before the test fails. Message loss alone stays
+// far below this limit, because a leader resends entries only after the follower has responded.
 const maxCopies = 10
 
 type ballot struct {
@@ -109,7 +109,8 @@ func (r *raftChecker) applied(name string, index uint64, e appliedEntry) {
 	}
 }
 
-// appliedAt returns the zero time if no member has applied the entry since the last reset.
+// appliedAt returns when the log entry was first applied by any member. It returns the zero time if that has not happened since r was
+// reset.
 func (r *raftChecker) appliedAt(index uint64) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -99,8 +99,8 @@ func (s *machineState) markDamaged() {
 	s.faultyID = s.id
 }
 
-// endExcuses is called after the cluster has recovered. It clears the flags that let the checks accept a failure of this
-// member. The flags for disk damage remain until the member has a new ID, because the member may detect the damage much later.
+// endExcuses makes the test treat failures of this member as errors again, after the cluster has recovered from a fault. Failures due
+// to disk damage stay allowed until the member has a new ID. The member may detect such damage much later.
 func (s *machineState) endExcuses() {
 	s.diverged = false
 	s.removing = false
@@ -144,7 +144,8 @@ func (c *cluster) planned() []*machine {
 	return slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m.state().retired })
 }
 
-// expectedNumbers returns the numbers of the machines in use, and of the machines that the faults of the round r may add.
+// expectedNumbers lists the machines that can take part in the test round r, by machine number. These are the current machines, and one
+// new machine for each planned "join".
 func (c *cluster) expectedNumbers(r round) (numbers []int) {
 	for _, m := range c.planned() {
 		numbers = append(numbers, m.number)
@@ -193,8 +194,8 @@ func (c *cluster) running() (all []*process) {
 	return all
 }
 
-// resolve returns the machine that a fault affects. The argument is theLeader, a number that selects a machine, or anyMember,
-// for which the result is nil.
+// resolve returns the machine that a fault affects. If target == theLeader, this is the leader's machine. If target == anyMember, the
+// result is nil. Any other target is an index, modulo the number of machines in use.
 func (c *cluster) resolve(target int) *machine {
 	if target == anyMember {
 		return nil

@@ -27,16 +27,16 @@ func (a *action) whileDown(change func(*machineState)) {
 	})
 }
 
-// damageFile calls damage for a random file of the target member, which may be running or stopped at that time. The argument
-// used is the length of the file without trailing zeros.
+// damageFile picks a random file of the target member, and lets the callback damage it. The member may be running or stopped. The
+// callback receives the file's name, its length without trailing zeros, and its full length.
 func (a *action) damageFile(damage func(name string, used, size int64) error) {
 	disk := a.target.disk
 	apply := func(s *machineState) {
 		s.markDamaged()
 		files, _ := walk(disk, dataDir)
 		a.rng.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
-		// Prefer the segment files of the Raft log: there are few of them, but they contain the acknowledged writes. Prefer the
-		// newest segment most, because damage at its end looks like a write that a crash has interrupted.
+		// Damage the Raft log's files more often than others: they are few, but they hold the acknowledged writes. Choose the newest
+		// one most often, because damage at its end is easily mistaken for an interrupted write.
 		segments := slices.DeleteFunc(slices.Clone(files), func(name string) bool { return path.Ext(name) != ".wal" })
 		newest := newestWritten(disk, segments)
 		identity := []string{path.Join(dataDir, memberfile.Name)}
@@ -53,7 +53,8 @@ func (a *action) damageFile(damage func(name string, used, size int64) error) {
 		return
 	}
 	a.target.update(apply)
-	// Restart the member at the end of the fault, so that it detects the damage before the next round of faults damages another member.
+	// Restart the member when the fault ends, so that it notices the damage. This must happen before the next test round damages
+	// another member.
 	a.undo(func() { <-a.target.terminate() })
 }
 
@@ -133,8 +134,8 @@ func restoreOldCopy(a *action) {
 			})
 			return errors.Join(removeDurably(m.disk, dataDir), copyData(old, m.disk))
 		})
-		// Disconnect or crash the member as soon as it detects that it has lost log entries. This tests that it then behaves safely
-		// even if no other member can tell it about the loss again.
+		// Disconnect or crash the member as soon as it detects that it has lost log entries. It must then remember the loss without
+		// help from the other members.
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		a.lasts = 10*time.Second + upTo(a.rng, 20*time.Second) // a member asks the others for 14 s whether it may heal
@@ -148,8 +149,8 @@ const skippedKey = "skipped"
 // detectionLimit is the time in which the cluster must quarantine a member with different data.
 const detectionLimit = 15 * time.Second
 
-// skipCommand lets a member ignore a write. The clients avoid this member, because it can return wrong results until the
-// cluster has noticed the difference.
+// skipCommand makes one member skip a write, and checks that the cluster quarantines this member. Until then, the member can return
+// wrong results, so the test clients avoid it.
 func skipCommand(a *action) {
 	a.later(func() {
 		m := a.target

@@ -25,7 +25,7 @@ import (
 // this machine and the status of the restored data.
 type rebuild func() (*machine, kv.Status, error)
 
-// destroy cuts the power of all machines. They stay off until the simulated operator restores the cluster by calling r.
+// destroy simulates a disaster: it cuts the power of all machines. They stay off until the test calls r to rebuild the cluster.
 func (a *action) destroy(r rebuild) {
 	for _, m := range a.planned() {
 		m.update(func(s *machineState) { s.destroyed = true })
@@ -34,8 +34,8 @@ func (a *action) destroy(r rebuild) {
 	a.rebuild.Store(&r)
 }
 
-// startNewHistory restores a destroyed cluster on one machine by calling r, lets the other machines rejoin with empty disks,
-// and resets the checkers. It returns the revision at which the restored cluster starts.
+// startNewHistory rebuilds a destroyed cluster, and returns its first revision. The function r restores the data on one machine, and
+// all other machines rejoin with empty disks. It also resets the test's checkers for Raft and for locks.
 func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
 	c.stopAll()
 	founder, status, err := r()
@@ -199,8 +199,8 @@ func (a *action) takeBackup() rebuild {
 	return nil
 }
 
-// restore restores a backup file on a random machine, like 'concord restore'. The backup must contain the revision in the
-// argument written, which was acknowledged before the backup started.
+// restore restores a backup file on a random machine, like 'concord restore'. The given revision was acknowledged before the backup
+// started, so the test fails if the backup lacks it.
 func (a *action) restore(file []byte, written kv.Revision) (*machine, kv.Status, error) {
 	m := pick(a.rng, a.planned()...)
 	if err := wipe(m.disk); err != nil {
@@ -266,9 +266,9 @@ func restoreBackup(a *action) {
 	})
 }
 
-// restoreOldCopies replaces the data directories of all machines except the target by outdated copies, which loses acknowledged
-// writes. Concord then guarantees only that the target, which still has these writes, stops serving requests. Afterwards, the
-// simulated operator restores a backup.
+// restoreOldCopies makes a majority lose acknowledged writes. It resets the data of all machines except a.target to outdated copies.
+// Only a.target still has the writes, and Concord's only guarantee is that this member stops serving. The simulated operator then
+// restores a backup.
 func restoreOldCopies(a *action) {
 	a.later(func() {
 		restore := a.takeBackup()
@@ -292,9 +292,9 @@ func restoreOldCopies(a *action) {
 	})
 }
 
-// splitHistory makes the data of the target differ from that of the other members. It writes a key, resets the other members to
-// the outdated copies of their data, and writes another value while the target is down. It then restarts the target, which must
-// stop serving the first value.
+// splitHistory makes the log of the target member diverge from the other logs. First, all members commit value A for a key. Then the
+// other members are reset to old copies of their data. They commit value B while the target is down. After its restart, the target must
+// stop serving A.
 func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	const key = "split"
 	a.raft.suspend()

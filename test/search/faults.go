@@ -24,27 +24,29 @@ type class int
 const (
 	// passing faults destroy nothing that was synced.
 	passing class = iota
-	// harmless is the class of operator commands that remove no member and no vote, and damage no data.
+	// The class "harmless" contains operator commands that do not remove or demote a member, and do not damage data.
 	harmless
 	// shrinking operations remove a member or its vote.
 	shrinking
-	// lasting is the class of long failures of one member. The cluster is checked during the failure, so all other members must work.
+	// The class "lasting" contains faults that disable one member for a long time. The test checks the cluster during such a fault, so
+	// all other members must keep working.
 	lasting
 	// destroying is the class of faults that damage the data of one member. They are injected only if there are at least three voters.
 	destroying
-	// undetectable is the class of faults that damage the data of a member in a way that it cannot detect alone. The other members
-	// must work during such a fault, because only they can reveal the damage.
+	// undetectable is the class of faults that silently damage the data of one member. Only the other members can reveal the damage, so
+	// they must keep working during the fault.
 	undetectable
 	// disaster is the class of faults that destroy the disks of a majority of the members; see disaster.go.
 	disaster
-	// undetectableDisaster is the class of faults that destroy data of a majority in a way that these members cannot detect alone.
-	// No other fault is injected in the same round, because only working members can reveal the loss.
+	// undetectableDisaster is the class of faults in which a majority of the members loses data without noticing it. Only the remaining
+	// members can detect the loss. They must keep working, so the test round has no other fault.
 	undetectableDisaster
 )
 
 func (c class) needsThreeVoters() bool { return c >= lasting && c != disaster }
 
-// needsOwnRound reports whether a fault of this class can only be the main fault of a round, and is never added to another fault.
+// needsOwnRound reports whether a fault of this class must be the main fault of a test round. Such a fault is never injected on top of
+// another one.
 func (c class) needsOwnRound() bool { return c >= lasting }
 
 // permits reports whether faults of the class other may be injected in a test round whose main fault has the class c.

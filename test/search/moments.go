@@ -42,8 +42,8 @@ type triggers struct {
 	waiting []*trigger
 }
 
-// await waits until the event specified by at occurs on the target machine, calls f, and returns true. It returns false if ctx
-// ends first. The goroutine of the member that caused the event is blocked until f returns.
+// await waits for the given event on the target machine, calls f, and returns true. The member's goroutine that has caused the event is
+// blocked while f runs. await returns false if ctx ends first.
 func (all *triggers) await(ctx context.Context, target *machine, at moment, f func(*machine)) bool {
 	if at.event == "" {
 		f(target)
@@ -78,8 +78,9 @@ func (all *triggers) take(selected func(*trigger) bool) (taken []*trigger) {
 	return taken
 }
 
-// notify signals that the event e has occurred on m, and runs the callbacks that wait for this occurrence. The argument number
-// says which occurrence it is. If number is 0, each callback counts the occurrences since it began to wait.
+// notify reports that the event e has happened on the machine m, and runs the test actions that wait for it. Each action waits for a
+// specific occurrence, such as the third one. The last argument says which occurrence this is. If it is 0, each action counts the
+// occurrences itself.
 func (m *machine) notify(e event, number int) {
 	due := m.triggers.take(func(t *trigger) bool {
 		if t.event != e || cmp.Or(t.target, m) != m {

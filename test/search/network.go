@@ -42,8 +42,8 @@ func (c *cluster) dialServer(ctx context.Context, addr string) (net.Conn, error)
 	return trustedConn{Conn: conn, machine: planned[i]}, nil
 }
 
-// trustedConn is a client connection whose reads fail while the fault skipCommand affects its member, because that member may
-// return wrong data.
+// trustedConn is a connection that protects a client from wrong results. Its Read method fails if the test has deliberately corrupted
+// the member's data; see skipCommand.
 type trustedConn struct {
 	net.Conn
 	machine *machine

@@ -101,7 +101,7 @@ func demote(a *action) {
 	})
 }
 
-// setSchema temporarily sets a schema for the keys under "pair/", which the long values that clients write there violate.
+// setSchema temporarily sets a schema that limits the length of the values under "pair/". Some client writes violate it.
 func setSchema(a *action) {
 	rules := kv.Schema{Prefix: "pair/", Document: `{"additionalProperties": {"type": "string", "maxLength": 20}}`}
 	rules.Warn = pick(a.rng, false, false, true)

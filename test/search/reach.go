@@ -11,7 +11,7 @@ import (
 // member's log output.
 type mechanism struct {
 	name string
-	// evidence is the text that shows that the mechanism has run. It appears in a log message, or in the message's attribute "reason".
+	// evidence is the text that a member logs when it performs this action. It appears in the log message or in its attribute "reason".
 	evidence string
 }
 
@@ -71,8 +71,8 @@ var states = []string{
 	"successful raise-level", "successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
 }
 
-// checkReach checks the coverage of a series of scenarios. It returns an error unless each item of the lists mechanisms and
-// states was counted at least once.
+// checkReach checks the coverage of a series of scenarios. Each expected mechanism, such as an election, and each expected state must
+// have occurred at least once.
 func checkReach(counts map[string]int) error {
 	var missing []string
 	for _, m := range mechanisms {

@@ -66,8 +66,8 @@ func isQuarantined(p *process) bool {
 	return errors.Is(err, kv.ErrQuarantined)
 }
 
-// checkShape returns an error unless the cluster is healthy: each machine in use runs a member that accepts a write, no alarm
-// is raised, and the member list has these members and enough voters. It also promotes members that the operator has demoted.
+// checkShape returns an error unless the cluster is healthy. Each machine in use must run a listed member that accepts a write. There
+// must be enough voters, and no alarm. checkShape also promotes members that the operator has demoted.
 func (c *cluster) checkShape() (voters int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -91,7 +91,8 @@ func (c *cluster) checkShape() (voters int, err error) {
 		return 0, err
 	}
 	for _, m := range overview.Members {
-		// A member can write again although it still counts as failed. The autopilot may then replace it a moment later.
+		// A successful write does not prove that a member has recovered. While the cluster status still shows the member as failed, the
+		// autopilot may replace it.
 		if running[m.ID] && m.Unacknowledged {
 			return 0, fmt.Errorf("the status says that %s does not work: %s", m.Name, m.Fault)
 		}
@@ -108,8 +109,8 @@ func (c *cluster) checkShape() (voters int, err error) {
 	return checkMembers(members, running, cmp.Or(last.Settings().Voters, c.initialSize))
 }
 
-// leaderZoneLimit is the time within which the leadership must move to the configured leader zone. It is the longest time for
-// which a voter that has failed repeatedly is not made the leader, plus some time for the transfer.
+// leaderZoneLimit is the time within which the leadership must move to the configured zone. A voter that has failed repeatedly must
+// wait before it leads again. The limit covers the longest such wait, plus the transfer.
 const leaderZoneLimit = 11 * time.Minute
 
 // checkLeaderZone returns an error if a voter is in the leader zone, but the leader is not.
@@ -159,11 +160,11 @@ func checkMembers(members []kv.Member, running map[kv.MemberID]bool, target int)
 }
 
 const (
-	// maxIdleTraffic limits the bytes per second from one member to another while no client runs. It leaves room for the messages
-	// that test a link, which need 18 KB per second for a minute after a large message.
+	// maxIdleTraffic limits the bytes per second from one member to another while no client runs. It leaves room for the probe messages
+	// with which members test their connections. For one minute after any large message, these probes use 18 KB per second.
 	maxIdleTraffic = 32 << 10
-	// maxDiskUse limits the size of a data directory. docs/reference/limits.md allows this size plus an amount that depends on the
-	// stored data. That amount is ignored, because a scenario stores little data.
+	// maxDiskUse is the maximum size of a data directory in bytes. It is the fixed overhead from docs/reference/limits.md. The test
+	// stores so little data that it needs no extra space.
 	maxDiskUse = 256 << 20
 )
 

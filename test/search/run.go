@@ -57,9 +57,10 @@ func (r *report) count(what string) {
 	r.counts[what]++
 }
 
-// execute runs a scenario, and saves the files for debugging it in dir. The argument bubble must run a function with
-// synctest.Test. The scenario description and the log are written before the result is known, because a panic in a member ends
-// the program.
+// execute runs a test scenario, and saves debugging files in dir. It writes the scenario and the log without waiting for the result,
+// because a panic in a member would end this process.
+//
+// The callback bubble(f) must run f inside synctest.Test.
 func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 	if err := os.WriteFile(filepath.Join(dir, "scenario.txt"), []byte(s.String()), 0o600); err != nil {
 		return nil, err
@@ -225,9 +226,10 @@ func tick(ticks *atomic.Int64) (stop func()) {
 	return cancel
 }
 
-// startWatchdog calls frozen if the counter ticks does not change within the time limit. It must be called outside the
-// testing/synctest bubble, because it needs real time. It counts many short sleeps, so that periods in which this process gets
-// no CPU time hardly count.
+// startWatchdog calls frozen() if the given counter does not change within the time limit. It needs real time, so call it outside
+// testing/synctest.
+//
+// The watchdog measures time by counting short sleeps. A period in which this process gets no CPU therefore adds almost nothing.
 func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (stop func()) {
 	const step = 50 * time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())

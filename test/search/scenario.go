@@ -81,7 +81,8 @@ type plannedFault struct {
 	seed  uint64 // for the details, such as the bit to flip
 }
 
-// faultWindow is the time from the start of a round within which each fault starts, or begins to wait for the event that triggers it.
+// faultWindow limits the planned start times of faults, measured from the start of a test round. A fault that also waits for a
+// triggering event can begin later.
 const faultWindow = 8 * time.Second
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
@@ -142,8 +143,8 @@ type drawer struct {
 	trapShare    float64
 }
 
-// round generates a random round with one main fault and some additional faults. It adds only faults that, together with the
-// main one, cause no more damage than Concord promises to survive.
+// round chooses the faults for one test round at random: a main fault and some additional ones. Their combined damage stays within what
+// Concord promises to survive.
 func (d drawer) round() round {
 	r := round{pause: pick(d.rng, 300*time.Millisecond, time.Second, 2*time.Second, 4*time.Second)}
 	r.locks = pick(d.rng, false, false, true)
@@ -208,17 +209,16 @@ func named(faults []*fault, name string) *fault {
 	return nil
 }
 
-// causesOf maps a rare event to the names of faults that make it likely. Without these faults, another fault that is triggered
-// by the event would often never start.
+// causesOf maps a rare event, such as receiving a snapshot, to the faults that cause it. Some test steps start only at such an event.
+// Adding a cause to the scenario gives these steps a chance to run.
 var causesOf = map[event][]string{
 	membershipChange: {"join"},
 	lateChange:       {"missed-changes"},
 	receivedSnapshot: {"lag"},
 }
 
-// traps lists events, each with the faults that may be injected whenever the event occurs on any member. The state after such
-// an event is so brief that a fault at a random time would rarely hit it. Source: the macro BUGGIFY of FoundationDB has the
-// same purpose.
+// traps lists events, such as a won election, that can trigger a fault at once. A fault at a random time would rarely hit the short
+// moment after such an event. Source: the macro BUGGIFY of FoundationDB has the same purpose.
 var traps = []struct {
 	event  event
 	faults []string // one of them

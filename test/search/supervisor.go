@@ -74,8 +74,8 @@ func (c *cluster) supervise(m *machine) {
 	})
 }
 
-// newProcess prepares the next run of the member on m, and returns it with its listener for peers. It returns nil if the member
-// must stay stopped.
+// newProcess creates a simulated member process on the machine m, and the listener for its peer connections. It returns nil if the
+// member must stay stopped.
 func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -261,7 +261,7 @@ func (c *cluster) crash(m *machine, lostPower bool) {
 	p.stop()
 }
 
-// hold prevents starts of the member until release is called.
+// hold keeps the member from starting until the returned function is called.
 func (m *machine) hold() (release func()) {
 	m.update(func(s *machineState) { s.holds++ })
 	return func() { m.update(func(s *machineState) { s.holds-- }) }

@@ -28,7 +28,7 @@ func (c *cluster) enableAuth(ctx context.Context, n *member.Node) error {
 // tokenUse records which requests still succeeded with an access token after it had expired or was revoked. None may succeed.
 type tokenUse struct {
 	read, wrote bool
-	// watched is true if a watch with the invalid token has stayed open, or has delivered a write from after the token became invalid.
+	// watched is true if a watch kept working after its token became invalid: it stayed open, or delivered a later write.
 	watched bool
 }
 
@@ -96,8 +96,9 @@ func (c *client) endToken(ctx context.Context, token kv.NewAccessToken) error {
 	return err
 }
 
-// outlivesToken reports whether a watch kept working after its access token became invalid. This is the case if the channel
-// watched delivers true, or if the watch is still open after 90 s although the cluster rejects the token.
+// outlivesToken reports whether a watch wrongly kept working after its access token became invalid. There are two signs. The channel
+// yields true if the watch has received a value that it must not see. Or the watch is still open after 90 s, although a read with the
+// same token is rejected.
 func outlivesToken(watched <-chan bool, owner kv.KV, key string) bool {
 	select {
 	case result := <-watched:

@@ -121,7 +121,7 @@ type client struct {
 	keys   []string
 	// remote is the client that sends requests over the network. It is nil if this simulated client calls the members directly.
 	remote *netclient.Client
-	// revisions contains, for each member process, the revision at which this client last read the keys under "pair/" from it.
+	// revisions maps each member process to the revision that it returned for this client's last read of the prefix "pair/".
 	revisions     map[*process]kv.Revision
 	unknownWrites int
 }
@@ -142,7 +142,8 @@ const (
 	networkAccess
 )
 
-// start runs the clients of a round until stop is called. Each round has its own keys.
+// start runs the simulated clients for one test round, until the returned function is called. Each round writes under its own key
+// prefix.
 func (w *workload) start(number int, r round) (stop func()) {
 	w.prefix = fmt.Sprintf("round%d.%d/", number, len(w.histories))
 	w.machineNumbers = w.expectedNumbers(r)
@@ -183,7 +184,7 @@ func (w *workload) start(number int, r round) (stop func()) {
 	}
 }
 
-// requests returns one function for each client of the round r. The client calls this function repeatedly.
+// requests returns the workload of the test round r: one function per simulated client. Each client calls its function in a loop.
 func (w *workload) requests(r round) []request {
 	all := slices.Repeat([]request{(*client).useKey}, keyClients)
 	all = append(all, (*client).usePair, (*client).readEverywhere, (*client).holdLease, (*client).updateOrCreate, (*client).watchKey)
@@ -242,7 +243,7 @@ func (c *client) newValue() string {
 	return fmt.Sprintf("%s%d%s", valuePrefix, c.values.Add(1), strings.Repeat(".", padding))
 }
 
-// useKey sends a request whose result must be linearizable.
+// useKey reads or writes a random key, and records the operation for the linearizability check.
 func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -270,8 +271,8 @@ func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 	return err
 }
 
-// updateOrCreate sends an update that is rejected because its key does not exist, and then creates the key. If a delayed
-// duplicate of the rejected update were executed, it would now succeed, and the checks would detect this.
+// updateOrCreate tests that a rejected request is never executed later. It updates a missing key, which fails, and then creates the
+// key. A delayed duplicate of the update would now succeed, and the checks would detect it.
 func (c *client) updateOrCreate(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -438,8 +439,8 @@ func (w *workload) finishRound() error {
 	})
 }
 
-// readEverywhere writes a key, and then reads it on all members at once. A random read would rarely meet a former leader in the
-// short time in which that member does not know that it was replaced.
+// readEverywhere writes a key, and then reads it on all members at once. The aim is to catch a stale read from a leader that does not
+// know yet that it was replaced. That state is so short that random reads would rarely hit it.
 func (c *client) readEverywhere(ctx context.Context, conn connection) error {
 	const key = "everywhere"
 	writeCtx, cancel := context.WithTimeout(ctx, time.Second) // a longer wait for a former leader would miss that time

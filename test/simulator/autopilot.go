@@ -51,8 +51,8 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone = shape.voters, shape.leaderZone
 	}
-	// Let members become the leader again without the usual waiting time, except in a run with Options.Lasting. The waiting time grows
-	// with each lost leadership, so after the many elections of a run it would exceed the time limit of checkShape.
+	// A former leader normally must wait before it can lead again. This delay grows each time it loses the leadership, and could exceed
+	// the timeout of checkShape. So disable the delay, except in simulations of permanent failures (Options.Lasting).
 	if !s.options.Lasting {
 		for i := range v.Members {
 			v.Members[i].Standing.Pause = 0

@@ -22,8 +22,8 @@ type Bug struct {
 	BeforeStart func(m *member)
 	// StartFacts modifies what a starting member has found in its data directory, before start.Decide chooses how the member starts.
 	StartFacts func(f *start.Facts)
-	// Input is a function that modifies each input of the replica core. Output is a function that
-	// modifies each output of the core, after the simulator has checked this output.
+	// Input and Output inject a bug by modifying the inputs and outputs of replica.Core. Output runs after the simulator has checked
+	// the original output.
 	Input  func(p *process, in *replica.Input)
 	Output func(p *process, out *replica.Output)
 	// AutopilotView modifies the input of the autopilot, which manages the cluster membership.

@@ -107,9 +107,8 @@ func (s *simulation) checkVoters(conf *raftpb.ConfState) {
 	}
 }
 
-// checkMembership checks at the end of a run that the autopilot has finished its work. It reports a
-// violation if a learner could still replace a voter that has stopped permanently, or if learners
-// could still be promoted to reach the required number of voters.
+// checkMembership reports a violation if the autopilot has left work undone at the end of a run. For example, it has not promoted a
+// learner that could replace a dead voter, or that is needed to reach the target number of voters.
 func (s *simulation) checkMembership() {
 	if !s.settings.autopilot.enabled {
 		return

@@ -61,9 +61,9 @@ func (m *member) checkWrite(b *replica.Batch) {
 	logs.write(b)
 }
 
-// checkStartCommit checks the commit index with which a member starts Raft. It reports a violation if the log contains more than
-// one configuration change after this index. The member's configuration could then be two changes old. A majority of those old
-// voters could elect the member, although this majority does not overlap with a majority of the current voters.
+// checkStartCommit reports a violation if a member starts with two or more configuration changes after its commit index. Its
+// configuration could then be two changes old. Majorities of the old and the current voters need not overlap, so the old voters could
+// elect a second leader.
 func (m *member) checkStartCommit(commit uint64) {
 	var changes []uint64
 	log := &m.expectedLog.written
@@ -93,8 +93,8 @@ func (p *process) checkVotes(seq uint64) {
 	}
 }
 
-// checkLeader reports a violation unless a new leader has written its vote, and has all entries that were committed
-// in earlier terms (leader completeness, Ongaro 3.6.3).
+// checkLeader checks two invariants for a new leader. Its vote for itself must be on disk. Its log must contain all entries that were
+// committed in earlier terms (leader completeness, Ongaro 3.6.3).
 func (m *member) checkLeader(term uint64) {
 	h := m.sim.raft
 	if h.votes[voteID{m.id, term}] != m.id {
@@ -127,8 +127,8 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// Also accept the commit if a majority of the previous configuration has stored the entry. This is needed because one output of
-		// the replica core can contain both a commit under the previous configuration and a later configuration change.
+		// Accept a majority of the previous Raft configuration too. The entry may have been committed just before the configuration
+		// changed, and this check can see both events at once, in one replica.Output.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}

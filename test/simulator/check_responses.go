@@ -7,9 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkResult checks the response to a command. The result must equal one of the reference model's
-// results for this command. It must not be older than notBefore, which is the newest revision and
-// cluster time that any client had received before the request started.
+// checkResult checks the response to a command. The response must equal one of the reference model's results. It must also be at least
+// as new as notBefore, the newest state that any client had seen when the request started.
 func (s *simulation) checkResult(c *command, notBefore stateVersion, res any, err error) {
 	var got any = res
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkExpiredTokens reports a violation if access tokens do not expire while there is a leader.
+// checkExpiredTokens reports a violation if an access token still exists long after its deadline. It does nothing while there is no
+// leader.
 func (s *simulation) checkExpiredTokens(slack kv.Time) {
 	leader := s.leader()
 	if leader == nil {
@@ -72,9 +73,8 @@ func (s *simulation) checkFinalState() {
 	s.workload.checkedOps = s.clientHistory.check(2 * time.Second)
 }
 
-// waitForApply extends the simulation, so that members that started late have time to apply all
-// entries. An entry that is applied alone takes 2*applyTime on average, so waitForApply allows
-// 3*applyTime per entry.
+// waitForApply extends the simulation, so that members that started late can apply all entries. It allows 3*applyTime per entry, which
+// leaves a margin: without batching, an entry takes 2*applyTime on average.
 func (s *simulation) waitForApply() {
 	last, behind := s.raft.lastCommitted(), uint64(0)
 	for _, m := range s.members {

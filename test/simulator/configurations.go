@@ -12,9 +12,9 @@ type appliedConf struct {
 	state *raftpb.ConfState
 }
 
-// checkComplete checks the report of a member that all configuration changes up to an index are complete. After this report,
-// the previous voters may be shut down. A majority of the new voters must therefore have stored the change, so that they never
-// restart with an earlier configuration.
+// checkComplete is called when a member reports that the membership changes up to index are complete. It checks that a majority of the
+// new voters has stored each change as committed. Otherwise they could restart with the old configuration, whose voters may already be
+// shut down.
 func (m *member) checkComplete(index uint64) {
 	s := m.sim
 	for len(s.activeConfs) > 1 && s.activeConfs[1].index <= index {
@@ -26,9 +26,8 @@ func (m *member) checkComplete(index uint64) {
 	}
 }
 
-// isStored reports whether the Raft configuration conf is durable, which requires two things. First, conf is not a joint
-// configuration. Second, the disks of a majority of its voters show conf as committed, so these voters would restart with conf or
-// a later configuration.
+// isStored reports whether a majority of the voters in conf would restart with conf or a later configuration. This requires that their
+// disks show conf as committed. The result is always false for a joint configuration.
 func (s *simulation) isStored(conf appliedConf) bool {
 	return len(conf.state.GetVotersOutgoing()) == 0 && s.isMajority(conf.state.GetVoters(), func(m *member) bool {
 		return max(m.expectedLog.writtenState.Commit, m.expectedLog.startSnapshot) >= conf.index
@@ -50,9 +49,9 @@ func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool
 // isIntact reports whether no fault has damaged or deleted the data of the member.
 func (m *member) isIntact() bool { return !m.retired && !m.disk.damaged }
 
-// canLose reports whether the cluster must survive the loss of the given member's data. Only then may the simulator destroy this
-// data. A majority of the voters must keep intact data in every Raft configuration that may still be in use. These are the
-// configuration from the last membership change that a member has reported as complete, and all later ones.
+// canLose reports whether the simulator may destroy the given member's data. A majority of the voters must keep their data, in every
+// Raft configuration that may still be in use. A configuration is out of use once a member reports a later membership change as
+// complete.
 func (s *simulation) canLose(lost *member) bool {
 	if !lost.isIntact() {
 		return false
@@ -72,9 +71,8 @@ func (s *simulation) canLose(lost *member) bool {
 	return true
 }
 
-// canFinish reports whether enough voters are available to complete the given membership changes, starting from the newest Raft
-// configuration. The available voters must form a majority both during and after the changes. The function in the parameter
-// "available" decides which voters count.
+// canFinish reports whether the membership changes can be completed, starting from the newest Raft configuration. This needs a majority
+// of available voters during and after the changes. The callback decides whether a member is available.
 func (s *simulation) canFinish(changes []*raftpb.ConfChangeSingle, available func(*member) bool) bool {
 	voters := slices.Clone(s.conf.GetVoters())
 	for _, c := range changes {

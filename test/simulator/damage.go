@@ -53,11 +53,10 @@ func (s *simulation) stopForDamage() *member {
 	return m
 }
 
-// oldCopy is set for a member whose disk was replaced by an older copy. It identifies the leader whose heartbeats can reveal
-// the lost entries to this member.
+// oldCopy describes a simulated fault: a follower's disk was replaced by an older copy.
 //
-// No member can detect this loss by itself, and Raft is unsafe if the member votes before it has detected the loss. The member
-// therefore receives only the heartbeats of this leader. If they do not reveal the loss, the simulator deletes the whole disk.
+// The follower does not know that it has lost entries, so its vote would be unsafe. The simulator therefore delivers only the
+// heartbeats of oldCopy.leader to it. If the follower does not detect the loss from them, the simulator erases its disk.
 type oldCopy struct {
 	leader *member
 	term   uint64
@@ -98,7 +97,7 @@ func (s *simulation) faultOldCopy() {
 	})
 }
 
-// accepts reports whether the process of m accepts a message that arrives from the sender and on the channel in r.
+// accepts reports whether the member m accepts a message. r names the sender and the channel of the message.
 func (m *member) accepts(r route) bool {
 	sender := m.sim.members[r.from]
 	if m.oldCopy != nil {
@@ -107,8 +106,8 @@ func (m *member) accepts(r route) bool {
 	return !m.process.rejects(sender.id)
 }
 
-// endAfterLostEntries ends a process that has learned from a leader that its log lacks acknowledged entries. It first records
-// this loss in the member file.
+// endAfterLostEntries records in member.json that the member has lost acknowledged log entries, and then ends the process. It is called
+// when a message from a leader reveals the loss.
 func (p *process) endAfterLostEntries(cause error) {
 	m := p.member
 	if !m.disk.damaged {

@@ -18,8 +18,7 @@ type eventLoop struct {
 	executed uint64  // number of events that have run
 }
 
-// at is the method that schedules a call of fn for the time t. If t is in the past, it uses the
-// current time instead.
+// at schedules fn to run at the virtual time t. A time in the past means now.
 func (l *eventLoop) at(t int64, fn func()) {
 	l.seq++
 	l.queue = append(l.queue, event{at: max(t, l.now), seq: l.seq, fn: fn})

@@ -9,16 +9,15 @@ import (
 
 // expectedLog describes the content that the log of a member must have.
 type expectedLog struct {
-	// These fields contain the terms of the log entries at three stages. issued: the replica core has requested the write. written:
-	// the disk contains the entry. acknowledged: the core has been told that the write is complete.
+	// These fields record the term of each log entry at three stages of its write. An entry is "issued" when Raft requests the write,
+	// "written" when it is on disk, and "acknowledged" when Raft has been told so.
 	issued, written, acknowledged logTerms
-	// The last hard state that was acknowledged to the core, and the last one that was written to
-	// the disk.
+	// writtenState is the last Raft hard state that was written to the disk. acknowledgedState is the last one whose write was
+	// confirmed to replica.Core.
 	acknowledgedState, writtenState replica.HardState
 	// startSnapshot is the index of the snapshot from which the member has last started.
 	startSnapshot uint64
-	// The field conf is the current Raft configuration. The field outputConf is the configuration at
-	// the time of the core's previous output.
+	// conf is the member's current Raft configuration. outputConf is the configuration that it had at its previous replica.Output.
 	conf, outputConf *raftpb.ConfState
 }
 
@@ -87,9 +86,8 @@ func (l *expectedLog) firstLost(recovered *logTerms) uint64 {
 		switch {
 		case ok && got == want:
 		case ok && got > want, ok == wrote && got == issued:
-			// The acknowledged entry does not count as lost here: a later write, which was not yet acknowledged, has replaced this entry and
-			// all following ones. That write comes from a newer leader, so it may also have deleted the entry, or replaced it by one with a
-			// lower term.
+			// This is not a loss. A newer leader has legally replaced the log from index i onward, and that disk write was not
+			// acknowledged yet. The new log may end before i, or have a lower term at i.
 			return 0
 		default:
 			return i

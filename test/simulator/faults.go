@@ -15,10 +15,10 @@ type fault struct {
 	inject   func(*simulation)
 }
 
-// drawFaults randomly selects the types of faults for a run, and the mean interval between the
-// faults of each type. Each type is enabled with a probability of two thirds. Its mean interval is
-// between 0.5 s and 60 s, or four times as long for "blackout" and for damage. If the argument names is
-// not empty, only these types are enabled, with a mean interval of at most 5 s.
+// drawFaults randomly chooses which fault types a run injects, and how often. Each type is enabled with probability 2/3. Its faults
+// occur on average every 0.5 s to 60 s. Blackouts and disk damage are four times rarer.
+//
+// If names are given, only those types are enabled, with a mean interval of at most 5 s.
 func drawFaults(r random, names []string) []fault {
 	kinds := []fault{
 		{name: "kill", inject: (*simulation).faultKill},

@@ -24,10 +24,10 @@ type FormationOptions struct {
 // effect.
 type FormationBug struct {
 	Name string
-	// Settings changes the settings of the run, so that the bug has an effect more often.
+	// Settings is a callback that adjusts the simulation's settings, so that the injected bug is triggered more often.
 	Settings func(set *formationSettings)
-	// LoseRecord reports whether a crash loses the stored bootstrap record rec. If so, the process
-	// restarts with the previous record, which is the first argument.
+	// LoseRecord decides whether a crash loses rec, the bootstrap state that was saved last. If it returns true, the process restarts
+	// with the previously saved state, "old".
 	LoseRecord func(old, rec *bootstrap.Record) bool
 	// Input is called before each input event is passed to the bootstrap state machine of a simulated process. It may change the event
 	// or the process.
@@ -45,10 +45,9 @@ type FormationResult struct {
 	Err      error
 	At       time.Duration
 	Settings string
-	// Clusters is the number of clusters that were formed. Bootstrapped is the number of their
-	// initial members, and Joined is the number of members that joined later. Duplicates is the
-	// number of pairs of separate clusters that members detected. Blocked is the number of servers
-	// that accepted a proposal for a new cluster from a server that then lost its disk.
+	// Clusters counts the clusters that were formed. Bootstrapped counts their initial members, and Joined the members that came later.
+	// Duplicates counts the detected pairs of separate clusters. Blocked counts the servers that accepted a cluster proposal whose
+	// proposer then lost its disk.
 	Clusters, Bootstrapped, Joined, Duplicates, Blocked int
 	// Duration is the virtual time from the end of the faults until all simulated servers are
 	// cluster members.

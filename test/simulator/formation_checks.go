@@ -54,9 +54,8 @@ func (s *formation) checkRecord(p *formationProcess) {
 	s.checkSingleCluster()
 }
 
-// checkPromise reports a violation if a member leaves its cluster. It also checks that the server p keeps its promise to join a
-// proposed new cluster. p may abandon the proposal only as long as no server other than the proposer has become a member of that
-// cluster.
+// checkPromise reports a violation if the server p leaves a cluster that it has joined. p may withdraw from a cluster that is only
+// proposed. But that is a violation too if any server other than the proposer has already joined.
 func (s *formation) checkPromise(p *formationProcess) {
 	old := p.previousRecord.Proposal
 	if old == nil || p.record.Proposal != nil && p.record.Proposal.Cluster == old.Cluster {
@@ -83,9 +82,10 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		// Normally, the server q must have promised to join the new cluster c. Allow one exception if the servers use a static list of
-		// peers and one of them has lost its disk: q may then have concluded that c can never get a majority, and may have formed another
-		// cluster.
+		// Check that the server q has promised to join the new cluster c.
+		//
+		// With a static peer list, there is an exception after any server has lost its disk. q may have concluded that c can never get
+		// a majority. q is then allowed to form another cluster.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))
@@ -96,8 +96,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// Skip the earlier cluster d, because its proposer has lost its disk. Servers that never learned that d was formed may
-			// then have ended their promises to join d, and may belong to the new cluster.
+			// Skip the check for shared members if the server that proposed the cluster d has lost its disk. Some members of d may
+			// never have learned that d was formed. They are allowed to join another cluster.
 			continue
 		}
 		for _, m := range x.Members {
@@ -148,8 +148,8 @@ func (s *formation) recordDuplicate(p *formationProcess, r *bootstrap.DuplicateC
 	s.logf("%v reports cluster %x", p, r.Other)
 }
 
-// finished reports whether all simulated servers are cluster members, and whether members have
-// detected each pair of separate clusters.
+// finished reports whether every simulated server has become a cluster member. If several clusters have formed, the members must also
+// have detected each duplicate.
 func (s *formation) finished() bool {
 	for _, p := range s.processes {
 		if !p.started || !p.running() || !p.memory.member {

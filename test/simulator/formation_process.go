@@ -18,8 +18,8 @@ type formationProcess struct {
 	// settings contains the settings of the last start.
 	settings bootstrap.Settings
 
-	// The field record is the bootstrap record on the disk. previousRecord is the one before it,
-	// which an injected bug can restore. The field saving is the record that is being written.
+	// These are three versions of the process's bootstrap record: the one on disk, the previous one, and the one being written. The
+	// previous one is kept so that an injected bug can restore it.
 	record, previousRecord bootstrap.Record
 	saving                 *bootstrap.Record
 
@@ -279,7 +279,7 @@ func (p *formationProcess) step(in bootstrap.Input, then func()) {
 	})
 }
 
-// finishStep executes the part of the bootstrap state machine's output that must wait until the bootstrap state is on disk.
+// finishStep acts on the output of a bootstrap step, after the state of that step has been saved to disk.
 func (p *formationProcess) finishStep(out bootstrap.Output, then func()) {
 	r := p.memory
 	if out.Duplicate != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 )
 
-// formationSettings contains the settings that a seed selects for a run.
+// formationSettings configures one simulation of a cluster bootstrap. The values are derived from the random seed.
 type formationSettings struct {
 	processes int
 	// The field expect is the number of initial members, or 0 if the servers use a static list of
@@ -27,9 +27,8 @@ type formationSettings struct {
 	changeAddrs     bool
 	formationIO
 	formationFaults
-	// maxDuration is the limit for the virtual time from the end of the faults until all servers
-	// are members. It is several times the sum of all timeouts. The field duration is the time that
-	// this actually took.
+	// These are the allowed and the actual time for forming the cluster. Both run from the end of the faults until all servers are
+	// members, in virtual time. The allowed time is several times the sum of all timeouts.
 	maxDuration, duration time.Duration
 }
 
@@ -163,9 +162,8 @@ func (set *formationSettings) staggerStarts(seed uint64) {
 	}
 }
 
-// kindAlone configures a scenario with three servers, each of which may form a one-member cluster.
-// There are no crashes or partitions, so the servers find each other before a second one forms a
-// cluster.
+// kindAlone configures three servers that start one after another, without crashes or partitions. Each may form a cluster alone, but
+// only the first should. The other two should find that cluster.
 func kindAlone(set *formationSettings, seed uint64, r random) {
 	set.processes, set.expect, set.single = 3, 1, true
 	set.staggerStarts(seed)
@@ -184,8 +182,8 @@ func kindList(set *formationSettings, _ uint64, r random) {
 	}
 }
 
-// kindWiped configures a scenario in which servers lose their disks. It allows as many losses as
-// possible without the risk that a second cluster is formed.
+// kindWiped configures a scenario in which servers lose their disks. It limits the number of lost disks, because with too many, the
+// servers could form a second cluster.
 func kindWiped(set *formationSettings, _ uint64, r random) {
 	set.expect = pick(r, 3, 4, 5)
 	set.processes = set.expect + r.IntN(2)

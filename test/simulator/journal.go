@@ -22,8 +22,8 @@ type journalState struct {
 	random  random
 }
 
-// enableHistory enables the history feature in the initial state of the cluster. It does so in 80% of the runs without an injected
-// bug, if the feature level supports history. The bug skipJournalSync also enables it.
+// enableHistory turns on the change history in 80% of the normal simulation runs. Runs with an injected bug have no history, except for
+// the bug skipJournalSync. The cluster's feature level must support the history.
 func (s *simulation) enableHistory(initial *machine.Machine) {
 	s.journal.random = newRandom(s.options.Seed, "history")
 	wanted := s.options.Bug == nil && s.journal.random.chance(0.8) || s.bug().replica.skipJournalSync
@@ -33,16 +33,16 @@ func (s *simulation) enableHistory(initial *machine.Machine) {
 	}
 }
 
-// addAuthor appends an author, which the history records, to the encoded command c. It does nothing for expiry commands, or if history
-// is disabled.
+// addAuthor appends an author to the encoded command c, so that the history can record who made the change. It does nothing for expiry
+// commands, or if history is disabled.
 func (s *simulation) addAuthor(c *command) {
 	if s.journal.encoder != nil && c.expire == nil {
 		c.encoded = s.journal.encoder.AppendAuthor(c.encoded, &kv.Author{Interface: kv.InterfaceGRPC, Reverts: kv.Revision(len(c.encoded) % 3)})
 	}
 }
 
-// wallClock returns the wall-clock time of a member in milliseconds. The clocks of consecutive members are 40 s apart, so that a run
-// has differences below and above one minute.
+// wallClock returns the simulated wall-clock time of a member, in milliseconds. Each member's clock is 40 s ahead of the previous
+// member's. A simulation thus covers clock differences both below and above one minute.
 func (m *member) wallClock() int64 {
 	if m.sim.journal.encoder == nil {
 		return 0
@@ -78,7 +78,7 @@ func (p *process) writeJournal() {
 	}
 }
 
-// withJournalSync wraps the function write, which writes a snapshot, so that the journal is synced to disk first.
+// withJournalSync returns a function that first syncs the journal to disk, and then calls write() to write a snapshot.
 func (p *process) withJournalSync(write func(io.Writer) error) func(io.Writer) error {
 	return func(w io.Writer) error {
 		if p.journal != nil && !p.member.sim.bug().replica.skipJournalSync {
@@ -88,9 +88,8 @@ func (p *process) withJournalSync(write func(io.Writer) error) func(io.Writer) e
 	}
 }
 
-// checkJournals lets each member fetch missing history records from the others, and then reports a violation unless all members have
-// the same records. It also reports a violation if a member lacked records although it has applied all entries itself and had no disk
-// errors.
+// checkJournals checks that all members have the same history records, after they have copied missing ones from each other. Before the
+// copying, a member may lack records only if it has received a snapshot or had disk errors.
 func (s *simulation) checkJournals() {
 	var members []*member
 	var peers []journal.Peer

@@ -26,8 +26,8 @@ func (p *process) write(writes []replica.Write, truncate uint64) {
 	p.writeNext()
 }
 
-// writeNext starts the next write, which contains all queued writes. The data reaches the disk
-// after half of the write's latency.
+// writeNext combines all queued log writes into one disk write, and starts it. The data reaches the simulated disk halfway through this
+// write.
 func (p *process) writeNext() {
 	wr := &p.logWriter
 	if wr.busy || len(wr.queue) == 0 && wr.truncateBefore == 0 {

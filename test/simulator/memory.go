@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// This file simulates members at their memory limit. The constants are fake sizes: the simulator reports one of them to the
-// replicas as the size of their data, although the real data is far smaller.
+// This file simulates members at their memory limit. The constants are fake data sizes and memory limits, in bytes. The simulator
+// reports them to the replicas, although the real data is far smaller.
 const (
 	smallData, largeData   = 1 << 30, 4 << 30
 	smallLimit, largeLimit = 3 << 30, 8 << 30
@@ -50,8 +50,8 @@ func (s *simulation) faultMemory() {
 	}
 }
 
-// shrinkWhileNeeded kills some followers. The cluster then has a majority only if it counts the voters that have stopped applying
-// entries for lack of memory. After a random delay, shrinkWhileNeeded makes the simulated data size small again.
+// shrinkWhileNeeded tests voters that have stopped applying entries for lack of memory. It kills other followers, so that these voters
+// are needed for a majority. After a random delay, it ends the memory shortage by shrinking the simulated data.
 func (s *simulation) shrinkWhileNeeded() {
 	kills := s.settings.members / 2
 	for _, m := range s.members {

@@ -29,7 +29,8 @@ type link struct {
 	connection  uint64 // incremented by a reset, which drops all messages of the old connection
 	lastArrival int64  // arrival time of the newest message
 	inFlight    int
-	// maxBytes, if not 0, is the size above which a message is lost. If blocks is true, all later messages are lost too, as with TCP.
+	// The link drops messages larger than maxBytes; 0 means no limit. If link.blocks is set, it also drops all messages after such a
+	// message, like a stuck TCP connection.
 	maxBytes int
 	blocks   bool
 	held     [][]byte // messages that wait for the end of a cut

@@ -47,9 +47,8 @@ type Result struct {
 	Committed, Acknowledged, Starts, Elections, CheckedOps int
 	// FirstLevel and LastLevel are the feature levels of the cluster at the start and at the end.
 	FirstLevel, LastLevel uint32
-	// PausedResets and PausedSkips count the snapshots that members installed while they had stopped applying entries for lack of
-	// memory. PausedResets counts the snapshots that replaced the member's Raft log. PausedSkips counts those whose index was within
-	// this log.
+	// These fields count the snapshots that members have installed while they were paused for lack of memory. PausedResets counts those
+	// that replaced the member's Raft log. PausedSkips counts those whose index the log already contained.
 	PausedResets, PausedSkips int
 	// Stats contains more counters, as text.
 	Stats string

@@ -32,9 +32,8 @@ type localProposal struct {
 	done  callback
 }
 
-// propose proposes a command on a member, and counts this attempt. Some errors guarantee that the attempt was not executed. After
-// such an error, propose subtracts the attempt from the count. It then reports a violation if the command was applied more often
-// than the remaining count.
+// propose proposes a command on a member. It also verifies errors that mean "not executed". For example, if two of three attempts
+// return such an error, the command must have been applied at most once.
 func (m *member) propose(cmd *command, answer callback) {
 	generation := m.generation
 	cmd.proposed++
@@ -93,7 +92,7 @@ func (p *process) scheduleOutput() {
 	}
 }
 
-// proposeWaiting sends the waiting proposals to the core, unless the core is overloaded.
+// proposeWaiting passes the waiting proposals to the member's replica.Core, unless that is overloaded.
 func (p *process) proposeWaiting() {
 	calls := &p.proposals
 	for _, l := range calls.local {

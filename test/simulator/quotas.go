@@ -15,8 +15,8 @@ type quotaAdmin struct {
 	random random
 }
 
-// startQuotaAdmin starts a client that changes quotas in half of the runs. It starts none in runs with an injected bug or with
-// Options.Shape.
+// startQuotaAdmin starts, with a probability of 50%, a client that changes quotas. It does nothing if Options.Bug or Options.Shape is
+// set.
 func (s *simulation) startQuotaAdmin() {
 	r := newRandom(s.options.Seed, "quotas")
 	if s.options.Bug == nil && !s.options.Shape && r.chance(0.5) {

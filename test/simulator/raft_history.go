@@ -89,8 +89,8 @@ func (h *raftHistory) recordEntry(member uint64, s entryID, c entryContent) {
 
 func (h *raftHistory) lastCommitted() uint64 { return uint64(len(h.committed) - 1) }
 
-// committedBefore returns the last index that was committed in a term before the given term. It ignores commits of later terms,
-// because delayed votes can elect a leader for the given term after the leader of a later term has already committed more entries.
+// committedBefore returns the highest index that was committed in any term below the given term. The leader of the given term must have
+// this entry. It can lack the commits of higher terms, because delayed votes can elect it after those commits.
 func (h *raftHistory) committedBefore(term uint64) (last uint64) {
 	for t, index := range h.commits {
 		if t < term {

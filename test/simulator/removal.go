@@ -12,8 +12,8 @@ func (p *process) hasRemoved(id uint64) bool { return p.machine.Removed(kv.Membe
 // has a vote.
 func (p *process) rejects(id uint64) bool { return p.hasRemoved(id) && !p.member.state.HasVote(id) }
 
-// noticeRemovals marks a member as removed once this process has applied its removal from the cluster. If the removed member is
-// running, it then starts to wait for a peer to confirm the removal; see watchRemoval.
+// noticeRemovals sets the flag m.removed for each member m whose removal p has applied. If m is still running, m starts to wait until a
+// peer confirms the removal; see watchRemoval.
 func (p *process) noticeRemovals() {
 	for _, m := range p.member.sim.members {
 		if m.removed || !p.hasRemoved(m.id) {
@@ -53,8 +53,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Below feature level 3, the cluster does not store why a member was removed. In a run with the autopilot, assume that the member
-	// was removed for being unreachable, because no operator removes members in such a run.
+	// Find out whether the member was removed for being unreachable. Below feature level 3, the cluster does not store the reason.
+	// Assume this reason if the autopilot is on, because nobody else removes members in such a simulation.
 	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
 	if wasAbsent {
@@ -63,8 +63,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	p.saveAndEnd()
 }
 
-// saveAndEnd saves the member file, in which the caller has recorded why the member must not use its ID again. It then ends the
-// process and restarts it at once, as a supervisor would.
+// saveAndEnd saves the member file, kills the process, and restarts it at once, as a supervisor would. The caller must first record in
+// the file why the member ID must not be used again.
 func (p *process) saveAndEnd() {
 	m := p.member
 	if p.saveFile() == nil {
@@ -74,8 +74,8 @@ func (p *process) saveAndEnd() {
 	m.sim.loop.after(0, m.start)
 }
 
-// destroyWhenComplete simulates an operator who deletes the machine of the removed member as soon as this process reports that
-// the removal is complete.
+// destroyWhenComplete simulates an operator who deletes a removed member's machine as early as allowed: when p reports that the removal
+// is complete.
 func (p *process) destroyWhenComplete(removed *member) {
 	m := p.member
 	applied, _ := p.machine.Hash()

@@ -29,8 +29,8 @@ type place struct {
 
 func (m *member) addr() string { return fmt.Sprintf("%s:%d", m.name(), 2380+m.place.moves) }
 
-// drawShape randomly selects the numbers of zones, voters and spare learners for a run with Options.Shape. It also reduces the
-// requests, messages and snapshots, so that the run is fast.
+// drawShape prepares a simulation of how the autopilot distributes voters over zones, if Options.Shape is set. It chooses random
+// numbers of zones, voters and spare learners. For speed, such a simulation has fewer requests, messages and snapshots.
 func (set *runSettings) drawShape(o *Options) {
 	if !o.Shape {
 		return
@@ -132,8 +132,8 @@ func (p *process) publishAddr() {
 	}
 }
 
-// checkShape continues the run until the cluster has the planned voters, zones and leader (see shapeSettings), and has not changed for
-// 12 election timeouts. That is longer than the autopilot waits before it makes a change.
+// checkShape runs the simulation until the voters, zones and leader match shapeSettings. They must then stay unchanged for 12 election
+// timeouts. The autopilot would make any further change within that time.
 func (s *simulation) checkShape() {
 	const restTimeouts, maxTimeouts = 12, 200
 	rested, last, problem := 0, runStats{}, ""

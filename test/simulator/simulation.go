@@ -46,8 +46,8 @@ type observations struct {
 	// its log entry.
 	conf      *raftpb.ConfState
 	confIndex uint64
-	// activeConfs contains the Raft configurations that members may still use: the one from the last membership change that a
-	// member has reported as complete, and all later ones.
+	// activeConfs contains the Raft configurations that some member may still use. Once a member reports a membership change as
+	// complete, the configurations before that change are removed.
 	activeConfs []appliedConf
 }
 

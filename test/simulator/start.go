@@ -18,8 +18,8 @@ const dataDir = "."
 // data, or gives up on it.
 const maxRefusals = 3
 
-// drawStartOptions randomly selects the options for start.Decide. The options that let a member discard its data by itself are set
-// only if the autopilot manages the membership.
+// drawStartOptions randomly chooses the members' startup options. Members may discard their data automatically only in runs with the
+// autopilot.
 func (set *runSettings) drawStartOptions(o *Options) {
 	r := newRandom(o.Seed, "start options")
 	set.start.HasPeers = true
@@ -75,8 +75,8 @@ func (m *member) open() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Write the cluster ID to the file member.json at the first start, without waiting until a leader has admitted the member. This is
-	// needed because a simulated new member runs its replica core before it is admitted.
+	// Save the cluster ID even if the member has not joined yet. In the simulator, a new member runs Raft before the leader has added
+	// it.
 	p.file = facts.File
 	p.file.ID, p.file.ClusterID, p.file.JoinOnly = m.id, clusterID, false
 	p.file.StartCount++

@@ -45,8 +45,8 @@ func (p *process) mayCrashSoon(probability float64) {
 	})
 }
 
-// compactAfterElection waits for the leader of a later term, and makes it take a snapshot and delete its log up to this snapshot. This
-// tests the case that the previous leader receives a snapshot for an index at which its own log has an uncommitted entry.
+// compactAfterElection tests a snapshot that must overwrite an uncommitted entry at the same index in the old leader's log. It waits
+// for a new leader, and makes it take a snapshot and compact its log. The old leader can then catch up only from this snapshot.
 func (s *simulation) compactAfterElection(term uint64, deadline int64) {
 	leader := s.leader()
 	if leader == nil || leader.paused || leader.state.Term <= term || leader.state.LeaderSince == 0 {

@@ -87,10 +87,8 @@ func load(fset *token.FileSet) (map[string]*types.Package, error) {
 	return result, err
 }
 
-// hideFields removes details of structs that are not part of the API, but would make up most of the
-// export data. It replaces the type of each unexported field by a placeholder. In structs from
-// other modules, it replaces all fields. A struct that supports == still supports it afterwards,
-// and other structs still do not.
+// hideFields shrinks the export data of p by dropping struct details that are not part of the API. Unexported fields get a placeholder
+// type. Structs from other modules keep only one placeholder field. Whether a struct is comparable does not change.
 func hideFields(p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		object, ok := p.Scope().Lookup(name).(*types.TypeName)

@@ -28,7 +28,7 @@ const (
 	imageData = "/var/lib/concord"
 )
 
-// image writes an image that contains only the program, and returns the name of the file.
+// image writes a container image that contains only the executable p. It returns the name of the image file.
 func (r *release) image(out string, p program, arch string) (string, error) {
 	content, err := r.imageLayer(p)
 	if err != nil {

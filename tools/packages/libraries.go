@@ -22,7 +22,8 @@ import (
 
 const pythonDir, typescriptDir = "sdk/python", "sdk/typescript"
 
-// libraryTime is the time of all files in the libraries, so that their archives change only with their content.
+// libraryTime is the modification time of all files in the archives of the client libraries. A fixed time makes these archives
+// reproducible.
 var libraryTime = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // libraries packages the client libraries for Python (a wheel) and TypeScript (an npm archive), and returns the file names.
@@ -57,7 +58,7 @@ func (c contents) read(dir string, patterns ...string) error {
 
 func (c contents) names() []string { return slices.Sorted(maps.Keys(c)) }
 
-// wheelMetadata returns the start of the file name of the Python package (a wheel), and the content of the package's file METADATA.
+// wheelMetadata returns two things for the Python wheel: the start of its file name, and the content of its METADATA file.
 func wheelMetadata() (stem string, metadata []byte, err error) {
 	var file struct {
 		Project struct {

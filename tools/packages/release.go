@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// program is a program that was built for one platform.
+// program is an executable file that was built for one platform.
 type program struct {
 	path, platform string
 	info           *debug.BuildInfo
@@ -29,8 +29,8 @@ func (p *program) setting(key string) string {
 	return ""
 }
 
-// copy copies the executable p to path. It has the same signature as the function build, so that the caller can use it in place of
-// build if the executable already exists.
+// copy copies the executable p to path. The unused parameter gives it the same signature as build(), so that a caller can use either
+// one.
 func (p program) copy(path, _ string) (program, error) {
 	data, err := os.ReadFile(p.path)
 	p.path = path

@@ -1,7 +1,7 @@
-// Command generate writes the OpenAPI description of Concord's HTTP API to the file in its argument.
+// Command generate writes the OpenAPI description of Concord's HTTP API. Its argument is the output file.
 //
-// It describes the endpoints of package wire to which the server binds a handler. head.yaml contains the
-// introduction, and keys.yaml the handwritten routes for raw values and streams.
+// It covers each endpoint that package wire declares and the server implements. It adds two handwritten files: head.yaml is the
+// introduction, and keys.yaml describes the routes for raw values and streams.
 package main
 
 import (
@@ -67,10 +67,11 @@ func routes() []httpapi.Route {
 
 // generator builds the OpenAPI document. If the declaration of a route or a type is invalid, it adds an error to errs and continues.
 type generator struct {
-	// schemas contains the schemas of named types, and types the Go type of each name.
+	// Both fields are keyed by the name of a type. The first contains its OpenAPI schema, and the second its Go type.
 	schemas *yaml.Node
 	types   map[string]reflect.Type
-	// extraTags contains additional struct tags for fields, from [wire.ExtraTags]. unused contains those that have not matched a field yet.
+	// extraTags contains the additional struct tags from [wire.ExtraTags]. The second map tracks which of them have not been applied to
+	// a field yet.
 	extraTags, unused map[string]reflect.StructTag
 	errs              []error
 }

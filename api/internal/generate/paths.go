@@ -110,8 +110,8 @@ func jsonContent(schema *yaml.Node) *yaml.Node {
 	return mapping("application/json", oneLine(mapping("schema", schema)))
 }
 
-// completeOperations adds to the OpenAPI operation of each route, whether generated or handwritten, the properties that can be
-// derived from the route: the operation ID, the error response, the security requirement and common parameters.
+// completeOperations fills in the standard parts of each OpenAPI operation: its ID, error response, security requirement and common
+// parameters. It does so for both generated and handwritten operations.
 func completeOperations(paths *yaml.Node, routes []httpapi.Route) {
 	for _, r := range append(routes, httpapi.Route{Method: http.MethodGet, Path: httpapi.Prefix + "openapi.yaml", Public: true}) {
 		op := get(get(paths, strings.Replace(r.Path, "...}", "}", 1)), strings.ToLower(r.Method))

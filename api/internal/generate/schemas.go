@@ -146,7 +146,8 @@ func (g *generator) describe(s *yaml.Node, tag reflect.StructTag) {
 	set(s, "description", tag.Get("doc"))
 }
 
-// addErrorSchema adds the schema Error with the codes and reasons of the error table.
+// addErrorSchema adds the OpenAPI schema "Error". It lists all values of the JSON field "code". The known values of "reason" are listed
+// only as examples.
 func (g *generator) addErrorSchema() {
 	g.addSchema(reflect.TypeFor[wire.Error]())
 	properties := get(get(g.schemas, "Error"), "properties")

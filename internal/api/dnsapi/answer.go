@@ -54,8 +54,8 @@ func (s *Server) hasData() bool {
 	return s.src.Loaded()
 }
 
-// answerWithAliases answers for a name in domain, and follows aliases whose targets are in a domain
-// of the server (RFC 1034, 4.3.2). The response code and the SOA record describe the last name (RFC 6604).
+// answerWithAliases answers a query for a name in the given domain. It follows CNAME records as long as they point into a domain of
+// this server (RFC 1034, 4.3.2). The response code and the SOA record refer to the last name in that chain (RFC 6604).
 func (s *Server) answerWithAliases(r *response, labels []string, domain string) {
 	for r.aliases <= maxAliases {
 		if !s.answerInDomain(r, labels, domain) && !s.hasDomainBelow(r.name) {
@@ -76,7 +76,8 @@ func (s *Server) answerWithAliases(r *response, labels []string, domain string) 
 	r.explain(dns.ExtendedErrorCodeOther, "the host names of the instances form a loop or a long chain")
 }
 
-// hasDomainBelow reports whether a domain of the server is a subdomain of an absolute name.
+// hasDomainBelow reports whether the given absolute DNS name is an ancestor of one of the server's domains. For example, "example." is
+// an ancestor of "concord.example".
 func (s *Server) hasDomainBelow(name string) bool {
 	suffix := "." + lowerASCII(strings.TrimSuffix(name, "."))
 	return slices.ContainsFunc(s.cfg.Domains, func(domain string) bool { return strings.HasSuffix(domain, suffix) })
@@ -97,8 +98,8 @@ func checkQuestion(q dns.Question) int {
 	return dns.RcodeSuccess
 }
 
-// findDomain returns the longest domain that contains a name, and the labels before this domain.
-// The domain is empty if no domain contains the name.
+// findDomain splits a DNS name into its leading labels and the longest matching domain of this server. For example, web.service.concord
+// gives [web service] and "concord". If no domain matches, the returned domain is empty.
 func (s *Server) findDomain(labels []string) (rest []string, domain string) {
 	for _, candidate := range s.cfg.Domains {
 		if before, ok := cutDomain(labels, candidate); ok && len(candidate) > len(domain) {

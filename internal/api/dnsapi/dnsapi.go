@@ -18,7 +18,7 @@ package dnsapi
 
 import "net/netip"
 
-// Endpoint is the network address of an instance or a member.
+// Endpoint is the network address of a service instance or of a cluster member.
 type Endpoint struct {
 	Addr netip.Addr
 	// Host is a DNS name. The server uses Host only if Addr is not valid.

@@ -58,8 +58,7 @@ func newRecordSet(endpoints []Endpoint) *recordSet {
 // of A and AAAA records.
 func (set *recordSet) isAlias() bool { return len(set.v4)+len(set.v6) == 0 && len(set.targets) > 0 }
 
-// index contains the record sets of one Service. The index builds each set for the first query
-// that needs the set.
+// index caches the DNS records of one service, by tag. The records for a tag are built when a query first needs them.
 type index struct {
 	endpoints []Endpoint
 
@@ -104,13 +103,13 @@ func (x *index) withTag(tag string) (endpoints []Endpoint) {
 	return endpoints
 }
 
-// indexCache stores the index of each Service until the garbage collector frees the Service. With a
-// cached index, the cost of a query depends only on the size of the response.
+// indexCache caches the prepared DNS records of each [Service], until the Service is garbage collected. The cost of a query then
+// depends only on the size of its response.
 type indexCache struct {
 	indexes sync.Map // weak.Pointer[Service] to *index
 }
 
-// records returns the records of the endpoints that have a tag, or of all endpoints if tag is empty.
+// records returns the DNS records of the service's endpoints that have the given tag. An empty tag selects all endpoints.
 func (c *indexCache) records(service *Service, tag string) *recordSet {
 	key := weak.Make(service)
 	x, ok := c.indexes.Load(key)

@@ -99,7 +99,7 @@ type response struct {
 	rfc2782 bool
 	// currentOnly means that the client prefers an error to records that can be outdated.
 	currentOnly bool
-	// noEndpoints means that name belongs to a service without a matching healthy instance.
+	// noEndpoints is true if the queried service has no healthy instance that matches the query.
 	noEndpoints bool
 	// limit is the maximum size of the response in bytes. size is an upper bound for the current size.
 	limit, size int
@@ -131,7 +131,7 @@ func (r *response) explain(code uint16, text string) {
 	}
 }
 
-// reserve adds size bytes to the size of the response, and reports whether the bytes fit.
+// reserve reserves space in the DNS response. It returns false, and reserves nothing, if the response would exceed its size limit.
 func (r *response) reserve(size int) bool {
 	if r.size+size > r.limit {
 		return false
@@ -145,7 +145,8 @@ func (r *response) header(name string, recordType uint16) dns.RR_Header {
 	return dns.RR_Header{Name: name, Rrtype: recordType, Class: dns.ClassINET, Ttl: r.ttl}
 }
 
-// recordSize returns an upper bound for the size of a record whose name is compressed to a pointer.
+// recordSize returns an upper bound for the encoded size of a DNS record, in bytes. It assumes that DNS name compression shortens the
+// record's name to two bytes.
 func recordSize(record dns.RR) int {
 	const compressedHeaderSize = 12
 	return dns.Len(record) - dns.Len(record.Header()) + compressedHeaderSize

@@ -7,7 +7,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// massFailureText is sent in a TXT record and an Extended DNS Error if Service.MassFailure is set.
+// massFailureText tells DNS clients that most instances of a service have failed, and that the answer lists the last healthy ones. It
+// is sent in a TXT record and an Extended DNS Error.
 const massFailureText = "mass failure: last healthy set"
 
 func (r *response) refuse() {
@@ -38,9 +39,8 @@ func (r *response) soa(zone, domain string) dns.RR {
 	}
 }
 
-// markMassFailure tells the client that most instances of the service have failed within seconds, so that the response lists the last
-// healthy ones. It adds the Extended DNS Error "Stale Answer" and a TXT record. The TXT record is the answer to a TXT query, and an
-// additional record in other responses.
+// markMassFailure warns the DNS client that the listed instances may be down, because most instances of the service have just failed.
+// It adds the Extended DNS Error "Stale Answer" and a TXT record.
 func (r *response) markMassFailure() {
 	r.explain(dns.ExtendedErrorCodeStaleAnswer, massFailureText)
 	record := &dns.TXT{Hdr: r.header(r.name, dns.TypeTXT), Txt: []string{massFailureText}}
@@ -67,8 +67,8 @@ func (r *response) addRecords(set *recordSet, domain string) {
 	}
 }
 
-// addAlias adds a CNAME record with the TTL 0. Resolvers must not cache the record, because r.name also has SRV records. A resolver
-// with a cached CNAME record would look for these SRV records at the target of the alias.
+// addAlias adds a CNAME record with a TTL of 0, so that resolvers do not cache it. A cached CNAME would also redirect SRV queries for
+// r.name to the target. That would hide the SRV records of r.name itself.
 func (r *response) addAlias(target string) {
 	record := &dns.CNAME{Hdr: r.header(r.name, dns.TypeCNAME), Target: target}
 	record.Hdr.Ttl = 0
@@ -103,10 +103,10 @@ func (r *response) address(name string, addr netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: r.header(name, dns.TypeAAAA), AAAA: addr.AsSlice()}
 }
 
-// addTargets adds SRV records, and adds the addresses of the SRV targets as additional records. If
-// all SRV records fit into the response, addTargets adds as many addresses as fit after them. The
-// client can query the missing addresses separately. If not all SRV records fit, addTargets adds a
-// random subset of them, each with its address.
+// addTargets adds an SRV record for each target, and puts the targets' IP addresses into the additional section.
+//
+// If space is short, it omits addresses first, because the client can query them. If even the SRV records do not fit, it adds a random
+// subset of the targets, each with its address.
 func (r *response) addTargets(targets []target, domain string) {
 	complete := targetsFit(targets, domain, r.limit-r.size)
 	seen := make(map[netip.Addr]bool)
@@ -149,9 +149,8 @@ func targetsFit(targets []target, domain string, space int) bool {
 	return true
 }
 
-// additionalSize returns the maximum size of the address record for an SRV target. A compressed DNS
-// name can refer only to the first 16 KiB of a message. If the response is longer, additionalSize
-// therefore returns the size without compression.
+// additionalSize returns the maximum encoded size of the A or AAAA record for an SRV target. The record's name can be compressed only
+// in a response below 16 KiB. DNS compression pointers cannot reach further.
 func (r *response) additionalSize(record dns.RR) int {
 	if r.size < 1<<14-maxName {
 		return recordSize(record)

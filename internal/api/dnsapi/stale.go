@@ -11,12 +11,12 @@ import (
 	"github.com/concord-kv/concord/internal/keys/retry"
 )
 
-// A member without a leader cannot know whether it is cut off from a healthy cluster, or whether no member has a leader.
-// Such a member therefore delays its responses, so that resolvers use its records only if no other member has newer records.
+// A member without a leader may have stale records. It cannot tell whether it is partitioned, or whether the whole cluster has no
+// leader. So it still answers DNS queries, but late. Resolvers then prefer a member with current records, if there is one.
 const (
-	// staleDelay is the delay of a response from a member without a leader. dnsmasq and HAProxy only need the response of
-	// another member to arrive first. Unbound avoids a server that is 400 ms slower than the fastest server. The delay is
-	// below one second, because many clients wait only that long.
+	// staleDelay is how long a member without a leader delays its DNS responses, so that resolvers prefer other members. dnsmasq and
+	// HAProxy use the first response. Unbound avoids a server only if it is 400 ms slower than the fastest one. The delay must stay
+	// below one second, the timeout of many clients.
 	staleDelay = 700 * time.Millisecond
 	// maxDelayed is the maximum number of queries whose responses are delayed at the same time. To limit its memory use, the server
 	// drops further queries.
@@ -24,9 +24,9 @@ const (
 	staleText  = "the member has no leader"
 )
 
-// CurrentOnlyOption is the code of an EDNS0 option from the range for local use (RFC 6891, 9). A member without a leader
-// rejects a UDP query with this option at once, instead of delaying the response. CoreDNS needs this option, because CoreDNS
-// would wait for the delayed response.
+// CurrentOnlyOption is an EDNS0 option code for local use (RFC 6891, 9). A member without a leader normally delays its response, so
+// that other members can answer first. With this option, it rejects a UDP query at once instead. CoreDNS needs this, because it would
+// wait for the delayed response.
 const CurrentOnlyOption = 65100
 
 func wantsCurrentOnly(opt *dns.OPT, via delivery) bool {
@@ -65,8 +65,8 @@ func (s *Server) delay(ctx context.Context, wg *sync.WaitGroup, packet []byte, r
 	})
 }
 
-// markStale marks the response of a member without a leader as possibly outdated. If the name does not exist or has no instances, the
-// response becomes an error instead, because other members may know a newer registration.
+// markStale marks a DNS response as possibly outdated, because this member has no leader. A negative response (unknown name, or no
+// service instances) becomes an error instead. Other members may know of a newer registration.
 func (r *response) markStale() {
 	if r.Rcode == dns.RcodeNameError || r.noEndpoints {
 		r.failStale()

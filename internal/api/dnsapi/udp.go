@@ -16,8 +16,8 @@ import (
 // responses from other addresses.
 type udpSocket struct {
 	conn *net.UDPConn
-	// wildcard means that the socket listens on all addresses. The system then reports the
-	// destination of each query in a control message.
+	// wildcard is true if the socket listens on all addresses. The kernel then tells at which local address each query has arrived, in
+	// a socket control message.
 	wildcard bool
 }
 
@@ -101,8 +101,8 @@ func (s *Server) serveUDP(ctx context.Context) {
 	}
 }
 
-// admitUDP decides whether the server responds to a UDP query from the given client. The client must be in an allowed network. If it
-// exceeds the rate limit, the query is either dropped, or admitted with the result overLimit to get a truncated response.
+// admitUDP decides whether the server answers a UDP query. It drops queries from outside the allowed networks. Above the rate limit, it
+// drops some queries. For the others it returns overLimit, so that they get a truncated response.
 func (s *Server) admitUDP(client netip.Addr) (via delivery, admitted bool) {
 	if !s.allows(client) {
 		return overUDP, false

@@ -92,10 +92,10 @@ type API struct {
 	filters filter.Set
 	// lastBatch caches encoded events, so that watches of the same key can share them.
 	lastBatch lastBatch
-	// responses maps each unsent response to the function that releases its reserved memory. These
-	// functions must not refer to a stream or to its context. If a connection is closed before the
-	// response was sent, gRPC can retain the function for an unlimited time. The function would then
-	// keep the connection and all its unsent responses in memory.
+	// responses maps each unsent response to the function that releases its reserved memory.
+	//
+	// These functions must not capture a stream or its context. After a connection has closed, gRPC may keep such a function forever.
+	// This would leak the connection and all its unsent responses.
 	responses sync.Map
 }
 
@@ -170,9 +170,10 @@ func requiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// whileUseful returns the context for a call that can wait for a long time. The context ends, with a gRPC status as its cause, if the
-// API is closed, or if the member receives no changes because it cannot write its log or lacks memory. It also ends if the client
-// requires a leader and the cluster has none. The caller must call done at the end of the call.
+// whileUseful returns a context for a long-running call. Call done() when the call ends.
+//
+// The context is canceled when the API closes, or when the member is blocked by its disk or memory. If the client requires a leader,
+// losing the leader cancels it too. The cause is a gRPC status.
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
 	ctx, end := context.WithCancelCause(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }
@@ -195,9 +196,8 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 	}
 }
 
-// interruption returns the gRPC error to send when err ends a stream. Usually this is err itself. If the member receives no changes
-// because it cannot write its log or lacks memory ([kv.Status.Blocked]), interruption replaces the error "no leader" with the result
-// of blockedStatus, because the cluster may have a leader.
+// interruption corrects a misleading "no leader" error at the end of a stream. A member gets that error even with a leader if it lacks
+// memory or cannot write its log; see [kv.Status.Blocked]. All other errors are returned unchanged.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
 		return blockedStatus()

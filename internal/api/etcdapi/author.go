@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// withAuthor adds the author of a gRPC call to its context. All calls on a stream of the
-// service KVStream have the headers of this stream.
+// withAuthor adds the author of a gRPC call to ctx, based on the request headers. Calls inside a KVStream stream share the headers of
+// the stream, so their context is returned unchanged.
 func withAuthor(ctx context.Context) context.Context {
 	if parsedHeaders(ctx) != nil {
 		return ctx
@@ -19,8 +19,8 @@ func withAuthor(ctx context.Context) context.Context {
 	return kv.WithAuthor(ctx, OriginOf(ctx).Author(stated))
 }
 
-// authorStore adds the author (see [kv.Author]) to the context of the calls that can change keys. For the other methods of
-// the API, [API.authorize] or [authServer.change] adds the author. Watches and lease renewals need no author.
+// authorStore wraps a store, and adds a [kv.Author] to the context of each call that can change keys. Other calls get their author from
+// [API.authorize] or [authServer.change]. Watches and lease renewals need none.
 type authorStore struct {
 	kv.Store
 	auth kv.AuthStore // can be nil
@@ -30,9 +30,8 @@ func (s authorStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(withAuthor(ctx), t)
 }
 
-// Range reads keys. While authentication is on, it first adds the author ([kv.Author]), which contains the client's address, to ctx. If
-// the store denies the read for lack of permission, the event that reports the denial takes the address from there. A read needs the
-// author for nothing else.
+// Range reads keys. If authentication is on, it adds the [kv.Author] to ctx, so that a denied read is reported with the client's
+// address. Reads do not otherwise need the author.
 func (s authorStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if s.auth != nil && s.auth.Auth().Enabled {
 		ctx = withAuthor(ctx)

@@ -22,7 +22,7 @@ const gatewayHeader = "grpcgateway-accept"
 // or connection ID in the gRPC metadata only on this connection, because other clients could forge these values.
 const GatewayNetwork = "bufconn"
 
-// ConnHeader contains the [gate.ConnID] of the client in calls from the JSON gateway.
+// ConnHeader is the gRPC header in which the JSON gateway passes the connection ID ([gate.ConnID]) of its HTTP client.
 const ConnHeader = "x-concord-connection"
 
 // headers contains what the API needs from the headers and the connection of a call.
@@ -39,7 +39,7 @@ func WithParsedHeaders(stream context.Context) context.Context {
 	return context.WithValue(withAuthor(stream), headersKey{}, &headers{ClientOf(stream), requiresLeader(stream)})
 }
 
-// parsedHeaders returns the value of [WithParsedHeaders], or nil.
+// parsedHeaders returns the request headers that [WithParsedHeaders] has stored in ctx, or nil.
 func parsedHeaders(ctx context.Context) *headers {
 	h, _ := ctx.Value(headersKey{}).(*headers)
 	return h
@@ -84,8 +84,8 @@ func OriginOf(ctx context.Context) gate.Origin {
 	if !ok || p.Addr == nil {
 		return gate.Origin{}
 	}
-	// The network name alone does not identify the gateway, because a program can pass its own bufconn listener to the
-	// server. The connections of such a listener have an ID, and the gateway's connection has none.
+	// Return early unless the call comes from the JSON gateway. The gateway's connection is in memory (bufconn) and has no ID. Test
+	// both, because an application that embeds Concord can use bufconn too.
 	if id := gate.ConnOf(p.LocalAddr); id != 0 || p.Addr.Network() != GatewayNetwork {
 		return gate.Origin{Addr: p.Addr, Conn: id, Interface: gate.GRPC}
 	}

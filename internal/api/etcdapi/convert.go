@@ -13,9 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// toRange converts a valid request to a [kv.Range]. It ignores a negative limit or
-// revision, as etcd does outside of transactions. Packages pb and kv use the same
-// numbers for sort orders and targets.
+// toRange converts a valid request to a [kv.Range]. It ignores a negative limit or revision, as etcd does outside of transactions. The
+// sort enums of pb and kv have the same numbers. The last argument is true if the client has requested Concord's extensions.
 func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 	q := kv.Range{
 		Key: r.Key, End: r.RangeEnd,
@@ -39,9 +38,9 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 	return q
 }
 
-// limitsBeforeSort reports whether the limit of the request r must be applied before the keys are sorted, to match etcd. etcd does this
-// if the request has a sort target, but no sort order and no revision filter. The result is false if the client has requested Concord's
-// extensions (the argument wanted). Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
+// limitsBeforeSort reports whether to imitate a quirk of etcd: applying the limit before sorting the keys. etcd does this for a request
+// with a sort target, but no sort order and no revision filter. Clients that use Concord's extensions (wanted is true) are exempt.
+// Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0

@@ -24,7 +24,7 @@ func (s *maintenanceServer) Downgrade(ctx context.Context, r *pb.DowngradeReques
 		if !ok {
 			return nil, rpctypes.ErrGRPCWrongDowngradeVersionFormat
 		}
-		// Members is a linearizable read, so it makes this member apply all earlier changes before the checks below.
+		// Call Members only because it is a linearizable read. The checks below then see all earlier changes.
 		if _, err := s.cluster.Members(ctx); err != nil {
 			return nil, toStatus(err)
 		}

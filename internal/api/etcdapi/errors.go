@@ -30,9 +30,9 @@ func isNoLeader(err error) bool {
 	return status.Code(err) == codes.Unavailable && errors.Is(wire.FromStatus(status.Convert(err)), kv.ErrNoLeader)
 }
 
-// redirectWrites wraps the handler of m so that etcd's Go client repeats a rejected write at its next endpoint. This applies if the
-// member has rejected the write because it cannot write its log or lacks memory ([kv.Status.Blocked]). Otherwise every write that the
-// client sends to this member would fail. That would be worse than a stopped member, to which the client sends nothing.
+// redirectWrites wraps the handler of m, so that etcd's Go client fails over from a blocked member. A blocked member cannot write its
+// log or lacks memory ([kv.Status.Blocked]). The client avoids stopped members, but would keep sending writes to this one. The wrapper
+// therefore returns a status that makes the client retry at its next endpoint.
 func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 	name, enter := "/"+service+"/"+m.MethodName, m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {

@@ -32,9 +32,8 @@ func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	return nil
 }
 
-// keepAliveStream is the state of one call of LeaseKeepAlive. If a renewal fails, ctx is canceled.
-// The renewal of a lease that does not exist does not count as a failure. After the response to the
-// last request, ctx is canceled with the cause io.EOF.
+// keepAliveStream is the state of one LeaseKeepAlive stream. Its context is canceled when a renewal fails; an unknown lease does not
+// count as a failure. When the last request has been answered, the context is canceled with the cause io.EOF.
 type keepAliveStream struct {
 	server  *leaseServer
 	stream  pb.Lease_LeaseKeepAliveServer
@@ -52,7 +51,7 @@ type renewal struct {
 // serve receives all requests of the stream.
 func (k *keepAliveStream) serve() {
 	stack.Grow()
-	// Many streams have only one request, so the first request needs no queue and no further goroutine.
+	// Answer the first request directly. Many streams never send a second one, so this saves a queue and a goroutine.
 	r, err := k.receive()
 	if err == nil {
 		k.answer([]renewal{r})
@@ -165,8 +164,8 @@ func (k *keepAliveStream) renewAll(batch []renewal) (results []kv.LeaseResult, e
 	return results, context.Cause(k.ctx)
 }
 
-// renewEach concurrently renews each lease of the batch whose result still has the TTL 0. If a
-// renewal fails, renewEach ends the stream.
+// renewEach renews the leases in batch concurrently. It skips those that are already renewed (results[i].TTL > 0). If a renewal fails,
+// it ends the stream.
 func (k *keepAliveStream) renewEach(batch []renewal, results []kv.LeaseResult) {
 	renew := func(i int) {
 		var err error

@@ -12,9 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A read whose result has at least largeResult bytes must hold a slot (called a turn) of the semaphore API.largeReads, which limits
-// the number of concurrent large reads. If the result also has at least manyKeys keys, the read keeps the slot until the response is
-// encoded.
+// A read is large if it returns at least largeResult bytes. The semaphore API.largeReads limits how many large reads run at once. A
+// large read with at least manyKeys keys also holds the semaphore while its response is encoded.
 const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")
@@ -53,8 +52,8 @@ func (r *rangeReply) endTurn() {
 	}
 }
 
-// encodeKVs returns the encoded field kvs of a RangeResponse. It reuses one protobuf message for all keys, to save memory.
-// It clears the elements of kvs.
+// encodeKVs encodes key-value pairs as the protobuf field RangeResponse.kvs. To save memory, it reuses one message for all pairs. It
+// zeroes the elements of the input slice.
 func encodeKVs(kvs []kv.KeyValue, wanted bool) []byte {
 	const field, usualOverhead = 2, 32
 	size := 0

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// renewalPeriod is the minimum time for which the type renewingConns remembers that a
-	// connection has renewed a lease.
+	// renewalPeriod is the time window for counting the connections that renew leases. A connection is remembered for at least this
+	// long after a renewal.
 	renewalPeriod = time.Second
-	// Lease renewals are delayed only if at least minRenewingConns connections have renewed a lease
-	// during the previous renewalPeriod.
+	// minRenewingConns is the threshold for batching lease renewals. Renewals are delayed and batched only if at least this many
+	// connections have renewed a lease in the previous renewalPeriod.
 	minRenewingConns = 40
 )
 
@@ -29,9 +29,10 @@ type renewingConns struct {
 	since             time.Time // start of the current period
 }
 
-// add records a lease renewal on conn, and reports whether the renewal may be delayed to share a log entry with other renewals. It
-// returns false if conn renews frequently, because such a client may wait for each response before it sends the next renewal. It
-// also returns false if only few connections renew leases, because a delay would then save no log entries.
+// add records a lease renewal on conn. It reports whether the renewal may be delayed, so that several renewals share one log entry.
+//
+// A client that renews frequently is not delayed, because it may wait for each response before its next renewal. No client is delayed
+// if only a few connections renew leases, because that would save no log entries.
 func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -59,9 +59,10 @@ func (s lockServer) lock(ctx context.Context, r, resp lockpb.Message) error {
 	return nil
 }
 
-// unlock deletes the key of a lock. Each acquisition with the same lease uses the same key, and a delayed transaction must
-// not end a later acquisition. Therefore unlock reads the current revision first, and deletes the key only if the key was
-// created at or before this revision.
+// unlock deletes the key of a lock.
+//
+// If the delete is delayed, the client may meanwhile acquire the lock again, with the same key. To protect that new lock, unlock first
+// reads the current revision. It does not delete a key that was created later.
 func (s lockServer) unlock(ctx context.Context, r, resp lockpb.Message) error {
 	key := r.Bytes("key")
 	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: key}}}
@@ -98,7 +99,8 @@ type candidate struct {
 	at kv.Header
 	// old is the key that the transaction found, or nil if it created the key.
 	old *kv.KeyValue
-	// isPrivate is true if the server has granted the lease for this call, so that no other call can use the key.
+	// isPrivate is true if no other call can use the candidate's key. This is the case if the request had no lease, so the server has
+	// granted one just for this call.
 	isPrivate bool
 }
 
@@ -141,8 +143,8 @@ func oldestKey(prefix []byte) kv.Range {
 	}
 }
 
-// await waits until the key of c is the oldest key with its prefix. If the key is deleted in the
-// meantime, it returns errKeyDeleted. After any other error, it releases the key.
+// await waits until c holds the lock, which means that c's key is the oldest one under the lock's prefix. It returns errKeyDeleted if
+// that key was deleted meanwhile. If the wait fails, it removes c from the lock's queue.
 func (a *API) await(ctx context.Context, c *candidate) (kv.Header, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -194,9 +196,10 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release deletes the key with which c waits for a lock, even if ctx has ended. The deletion can be delayed. By then, the client may have
-// repeated its call at another member, and may hold the lock with the same key. Therefore release deletes the key only while an older key
-// owns the lock. This condition is not needed if no other call can use the key (c.isPrivate).
+// release removes c from the wait queue of a lock by deleting its key, even if ctx has ended.
+//
+// The client may have retried meanwhile, and acquired the lock with the same key. So the key is deleted only while another client is
+// ahead in the queue. This condition is not needed if no other call can use the key (c.isPrivate).
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()

@@ -54,11 +54,11 @@ func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner 
 	return s.checkQuorum(ctx, 0, 1)
 }
 
-// checkQuorum returns an error if the healthy voters would not form a quorum after a member change.
-// gone is the member to remove, or 0. more is the number of voters to add; they count as unhealthy.
+// checkQuorum returns an error if a membership change would leave too few healthy voters for a quorum. The parameter "gone" is the
+// member to remove, or 0. The parameter "more" is the number of new voters, which count as unhealthy.
 //
-// For the same check, etcd counts a voter as healthy only after it has been connected for five
-// seconds (server/etcdserver/server.go, mayAddMember and mayRemoveMember).
+// etcd is stricter: a voter is healthy only after it has been connected for five seconds (server/etcdserver/server.go, mayAddMember and
+// mayRemoveMember).
 func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more int) error {
 	if s.caps.ClusterAdmin == nil {
 		return nil
@@ -84,8 +84,8 @@ func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more 
 	return nil
 }
 
-// checkRemove returns an error if removing the member with the given ID would endanger the quorum. Among the other voters, those that
-// have started must form a quorum, and so must those that are healthy (etcd's IsReadyToRemoveVotingMember).
+// checkRemove returns an error if removing the given member would endanger the quorum. A majority of the remaining voters must have
+// started, and a majority must be healthy. Source: etcd's IsReadyToRemoveVotingMember.
 func (s *clusterServer) checkRemove(ctx context.Context, id uint64) error {
 	if strict, _ := s.rules(); !strict {
 		return nil

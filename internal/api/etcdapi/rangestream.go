@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// firstChunk is the maximum number of keys in the first chunk, as in etcd 3.7. For
-// later chunks, this number doubles or halves until a chunk has about maxChunk bytes.
+// firstChunk is the maximum number of keys in the first response of a streamed range read, as in etcd 3.7. The number then doubles or
+// halves until a response has about maxChunk bytes.
 const firstChunk = 10
 
 // RangeStream sends a range in chunks. All chunks are read at the same revision. Only the last

@@ -19,8 +19,8 @@ func readResult[R any](m *gate.ResultMemory, read func() (R, error)) (R, error) 
 	return res, toStatus(err)
 }
 
-// releaseAfter arranges that m is released after gRPC has sent response. For a chunk of
-// RangeStream, response must be the RangeResponse inside the chunk.
+// releaseAfter releases the memory reservation m later, once gRPC has sent the given response. For RangeStream, pass the inner
+// RangeResponse, not the stream message that contains it.
 func (a *API) releaseAfter(m *gate.ResultMemory, response any) {
 	if release := m.ReleaseFunc(); release != nil {
 		a.responses.Store(response, release)

@@ -131,9 +131,8 @@ func MethodsWithoutRight(services map[string]grpc.ServiceInfo) (methods []string
 	return methods
 }
 
-// CheckRights returns a registrar that wraps s. The registrar adds a check of the caller's rights
-// to each method that it registers. It adds no check to public methods, or to methods for which the
-// store checks the permissions.
+// CheckRights wraps s, so that each registered gRPC method first checks the caller's rights. Public methods get no check. Neither do
+// methods whose permissions the store checks itself.
 func (a *API) CheckRights(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, a.checkUnary, a.checkStream)
 }

@@ -1,7 +1,7 @@
 package etcdapi
 
-// sendLock is a mutex whose holder may wait for the network. With a sync.Mutex, the virtual time of testing/synctest would
-// stand still while a goroutine waits for the lock, so the network of a test would never deliver.
+// sendLock is a mutex that may be held during a network send. It is a channel because of testing/synctest. There, waiting for a
+// sync.Mutex stops the virtual clock, so a simulated send would never finish.
 type sendLock chan struct{}
 
 func newSendLock() sendLock { return make(sendLock, 1) }

@@ -20,8 +20,7 @@ import (
 // request.
 const backupFormat = 1
 
-// These constants are the sizes in bytes of the messages in which the server streams a Concord
-// backup and an etcd snapshot.
+// The server streams Concord backups and etcd snapshots in chunks of these sizes, in bytes.
 const (
 	backupChunk   = 256 << 10
 	snapshotChunk = 32 << 10

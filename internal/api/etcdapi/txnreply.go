@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// txnReply converts a transaction result to etcd's response. As in etcd, operations before the
-// first change report the old revision, and all other operations report the new revision.
+// txnReply converts a transaction result to etcd's response. As in etcd, each operation reports its own revision. Operations before the
+// first change of a key report the old revision. All others report the new revision.
 type txnReply struct {
 	wanted bool // see extension.Request
 	// revision is the revision for the response header of the current operation.

@@ -245,9 +245,8 @@ func (ws *watchStream) request(r *pb.WatchCreateRequest, w *watch) kv.WatchReque
 	return req
 }
 
-// assignID gives the watch w a unique ID and adds w to the stream. If w is invalid, assignID
-// rejects w and returns false. It runs only after the store has accepted the watch, so that the
-// client receives a permission error rather than an error from assignID. The caller holds mu.
+// assignID gives the watch w a unique ID and adds w to the stream. If w is invalid, it sends an error to the client and returns false.
+// Call it after the store has accepted the watch, so that permission errors take precedence. The caller holds mu.
 func (ws *watchStream) assignID(w *watch) bool {
 	if w.empty {
 		ws.signalCreateDone()
@@ -322,8 +321,8 @@ func (ws *watchStream) deliver(w *watch, b kv.WatchBatch) bool {
 	return ws.deliverEvents(w, shareEvents(b.Events), b.Revision)
 }
 
-// TakeEvents implements [kv.SharedWatchHandler]. Watches share the events that they receive through
-// this method, so the server encodes each event only once.
+// TakeEvents implements [kv.SharedWatchHandler]. Several watches can receive the same event objects, so the server needs to encode each
+// event only once.
 func (w *watch) TakeEvents(events []*kv.SharedEvent) (more bool) {
 	ws := w.stream
 	if ws.ctx.Err() == nil {
@@ -347,9 +346,10 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	return out
 }
 
-// deliverEvents sends the given events of the watch w. They are all its events up to the revision in the argument last. While a progress
-// request is pending, events with a revision above progress.minRevision wait until the progress response is sent. deliverEvents returns
-// false if w has ended. The caller holds mu.
+// deliverEvents sends events of the watch w, and returns false if w has ended. The slice must contain all unsent events up to the given
+// revision. The caller holds mu.
+//
+// If a progress response is pending, events newer than progress.minRevision wait until that response was sent.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)
@@ -409,9 +409,8 @@ func (ws *watchStream) remove(id int64) {
 	ws.finishProgress()
 }
 
-// fail reports to the client that the watch w has ended with err. If the error is temporary, it
-// ends the whole stream instead of canceling w. The reason is that clients reconnect when a stream
-// ends, but they do not retry a canceled watch.
+// fail tells the client that the watch w has ended with err. A temporary error ends the whole stream, so that the client reconnects.
+// Clients would not retry if only the watch were canceled.
 func (ws *watchStream) fail(w *watch, err error) {
 	// Record the error with [gate.CallerLimits.Failed]. Skip errors with the code ResourceExhausted, because CallerLimits has already
 	// counted them when it rejected the watch.
@@ -459,12 +458,11 @@ func (ws *watchStream) fail(w *watch, err error) {
 	ws.finishProgress()
 }
 
-// drop removes the watch w from the stream. The store stops a watch only when the callback of the
-// watch returns false. drop therefore requests a progress notification, which makes the store call
-// the callback. The caller holds mu.
+// drop removes the watch w from the stream. It then requests progress, so that the store calls the watch's callback. Only that callback
+// can end the watch in the store, by returning false. The caller holds mu.
 //
-// The caller must then send the cancellation, and call finishProgress only after it. A progress
-// response before the cancellation would tell the client that w has sent all its events.
+// Send the cancel response before calling finishProgress. An earlier progress response would wrongly tell the client that w has sent
+// all its events.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
 	w.requestProgress()

@@ -7,24 +7,25 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxCombinedBytes is the maximum size of the events in a response that is combined with others.
-// For larger responses, the copy would cost more CPU time than the combined send saves.
+// maxCombinedBytes limits which watch responses are sent together in one batch. A response with more bytes of events is sent alone,
+// because copying it would cost more CPU time than batching saves.
 const maxCombinedBytes = 2 << 10
 
-// deferrer is an optional interface of a [kv.CallbackWatch]. The watches of a member implement it.
+// deferrer lets a watch handler postpone work, so that it can send the events of several watches together. It is an optional interface
+// of [kv.CallbackWatch]. The watches of a Concord member implement it.
 type deferrer interface {
-	// Defer asks the member to call f later, when other watches have received their new events. If
-	// no other watch is waiting for delivery, Defer returns false, and f is never called.
+	// Defer postpones f, so that other waiting watches can deliver their events first. f may run before all of them have finished. If
+	// no other watch is waiting, Defer returns false and never calls f.
 	Defer(f func()) bool
 }
 
-// combinedResponses collects small responses if several watches of a stream receive the same
-// revision. The stream then passes these responses to gRPC with one call.
+// combinedResponses batches the small responses that one revision causes for several watches of a stream. gRPC then sends the batch
+// with one call.
 type combinedResponses struct {
 	allowed bool        // the gRPC stream accepts batches
 	batch   *flat.Batch // nil unless a call of finishCombining is pending
-	// header is the header of the last response in the batch. The field wanted is true if the client has requested Concord's extension
-	// fields in this header.
+	// These fields describe the last response in the batch: its header, and whether the client has requested Concord's extra header
+	// fields.
 	header *pb.ResponseHeader
 	wanted bool
 }
@@ -34,7 +35,7 @@ type combinedResponses struct {
 // response at once. The caller holds mu.
 func (ws *watchStream) combine(w *watch, events []*kv.SharedEvent, how eventEncoding) bool {
 	c, rev := &ws.combined, events[len(events)-1].KV.ModRevision
-	// Do not hold back the first response for a new revision to combine it with others, because it is often the only response.
+	// Send the first response for a new revision at once. Often no other response follows, so waiting for a batch would only add delay.
 	if !c.allowed || c.batch == nil && rev > ws.delivered {
 		return false
 	}

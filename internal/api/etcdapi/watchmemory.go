@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// blockedWatchBytes is the approximate memory for the goroutine and the events of one watch that waits to send. A stream does not
-	// reserve this memory for each watch separately, but for a group of watches at a time. blockedBatch is the size of such a group.
+	// blockedWatchBytes estimates the memory of a watch that is blocked while sending: its goroutine and its events. A stream reserves
+	// this memory for 64 watches (blockedBatch) at a time.
 	blockedWatchBytes = 12 << 10
 	blockedBatch      = 64
-	// smallWatchBytes is the number of bytes that [gate.CallerLimits.AddWatch] reserves for the keys of
-	// each watch. Only longer keys need an additional reservation.
+	// smallWatchBytes is the memory that each watch gets for its start key and end key; see [gate.CallerLimits.AddWatch]. A watch with
+	// longer keys must reserve more.
 	smallWatchBytes = 256
 )
 
@@ -28,8 +28,8 @@ type watchMemory struct {
 
 	// blocked is the number of watches that wait for the mutex of the stream.
 	blocked atomic.Int64
-	// delivered is a context that ends when the latest large response no longer uses memory. It is
-	// nil until the first large response.
+	// delivered is a context that ends when the memory of the latest large watch response is released. It is nil before the first large
+	// response.
 	delivered atomic.Pointer[context.Context]
 }
 
@@ -52,8 +52,8 @@ func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), e
 	}, nil
 }
 
-// sendLarge sends a response with large events. It stores a context in ws.memory.delivered that
-// ends when the response no longer uses memory. The caller holds mu.
+// sendLarge sends a response with large watch events. It stores a new context in ws.memory.delivered. That context is canceled when the
+// memory of the response is released. The caller holds mu.
 func (ws *watchStream) sendLarge(r *pb.WatchResponse) {
 	delivered, done := context.WithCancel(context.Background())
 	ws.memory.delivered.Store(&delivered)

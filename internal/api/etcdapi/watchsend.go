@@ -28,8 +28,8 @@ type progress struct {
 	// higher revision are sent only after that response, because clients expect revisions in
 	// ascending order.
 	minRevision kv.Revision
-	// admitted is the highest revision up to which [watch.Admit] has allowed the store to deliver events. For later progress requests,
-	// minRevision is at least this revision.
+	// admitted is the highest revision whose events may already be on their way to the client; see [watch.Admit]. A later progress
+	// request must not be answered with a lower revision.
 	admitted kv.Revision
 	wake     sync.Cond
 }
@@ -67,9 +67,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether the watch w starts at a future revision, which is one greater than at+1. As in etcd, such a watch sends no
-// progress notifications. This rule does not apply to a client that has requested Concord's extension fields, so the result is then
-// false.
+// startsAfter reports whether w starts in the future, relative to the given revision. As in etcd, such a watch gets no progress
+// notification. The result is always false for clients that use Concord's API extensions (w.wanted).
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to
@@ -99,9 +98,8 @@ func (ws *watchStream) finishProgress() {
 	}
 }
 
-// waitForProgress is called before the watch w sends events of revision rev. If a progress request
-// is pending and rev is greater than progress.minRevision, waitForProgress blocks until the
-// progress response is sent. It returns false if w has ended. The caller holds mu.
+// waitForProgress must be called before the watch w sends events of revision rev. If a progress request is pending and rev is above
+// progress.minRevision, it blocks until the progress response is sent. It returns false if w has ended. The caller holds mu.
 func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	p := &ws.progress
 	for p.pending && rev > p.minRevision {
@@ -117,9 +115,11 @@ func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	return true
 }
 
-// Admit is called by the store before it reserves memory for large events. If these events must wait for a pending progress
-// response, Admit waits now, while w holds no memory. Waiting later could cause a deadlock: the progress response needs the
-// events of other watches, and those watches can need the memory that w holds.
+// Admit waits until w may send events in the given revision range, and returns the last revision that w may send. A pending progress
+// response must be sent before newer events.
+//
+// The store calls Admit before it reserves memory for large events. The opposite order could deadlock: the progress response waits for
+// other watches, which may need that memory.
 func (w *watch) Admit(from, to kv.Revision) kv.Revision {
 	ws, p := w.stream, &w.stream.progress
 	ws.lockForWatch()

@@ -17,7 +17,7 @@ const CombinedMethod = "/" + KVStream + "/Combined"
 const (
 	// MaxBatchBytes is the maximum size of a message on a stream of [CombinedMethod]. It applies to both the client and the server.
 	MaxBatchBytes = 16 << 10
-	// MaxItemBytes is the maximum size of the data of an item that Concord sends.
+	// MaxItemBytes limits the data of one [Item], an element of a message on the stream. Concord sends no larger items.
 	MaxItemBytes = 8 << 10
 	// MaxCombinedCalls is the maximum number of calls that can be in progress on one stream of [CombinedMethod].
 	MaxCombinedCalls = 4096
@@ -44,8 +44,8 @@ var CombinedKinds = map[string]ItemKind{
 	"/etcdserverpb.KV/DeleteRange": KindDeleteRange, "/etcdserverpb.KV/Txn": KindTxn,
 }
 
-// Item is the message Item of api/kvstream.proto. This type is written by hand, because generated code would decode all
-// items of a message at once, and no limit would count their memory.
+// Item is a handwritten form of the protobuf message Item in api/kvstream.proto. Generated code would decode all items of a batch at
+// once, and would thus bypass the memory limits.
 type Item struct {
 	Call      uint64
 	Kind      ItemKind
@@ -87,7 +87,7 @@ func (b Batch) Append(item Item) Batch {
 	return append(append(b, head...), item.Data...)
 }
 
-// Message returns a message whose encoding is b. It shares the memory of b.
+// Message wraps the bytes of b in a protobuf message, without copying them. Marshaling that message yields exactly these bytes.
 func (b Batch) Message() proto.Message {
 	m := new(emptypb.Empty)
 	m.ProtoReflect().SetUnknown([]byte(b))

@@ -9,7 +9,8 @@ import (
 
 var interfaceNames = [...]string{GRPC: kv.InterfaceGRPC, Gateway: kv.InterfaceGateway, HTTP: kv.InterfaceHTTP}
 
-// Author completes the author that a client has sent (stated). It adds the API that the request used, and the client's IP address.
+// Author takes the author information that a client has sent, and adds what the server knows: the API that was used and the client's IP
+// address.
 func (from Origin) Author(stated kv.Author) kv.Author {
 	stated.Interface, stated.Address = interfaceNames[from.Interface], ipOf(from.Addr)
 	return stated

@@ -10,13 +10,13 @@ const (
 	// byteLimit ignores requests that are smaller than smallRequest bytes. The limit on concurrent
 	// streams already restricts the number of such requests.
 	smallRequest = 64 << 10
-	// byteLimit ignores requests of largeRequest bytes or more. The server already delays such
-	// requests until memory is available.
+	// A [byteLimit] ignores requests of largeRequest bytes or more. The server limits them separately: they wait until memory is
+	// available.
 	largeRequest = 256 << 10
 )
 
-// byteLimit limits the total size of the requests that are in progress. It counts only requests
-// that have at least smallRequest bytes and fewer than largeRequest bytes.
+// byteLimit limits the total size of the medium-sized requests in progress. These are the requests with a size in the range
+// [smallRequest, largeRequest).
 type byteLimit struct {
 	max  int64
 	held atomic.Int64

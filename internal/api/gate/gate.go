@@ -1,9 +1,8 @@
-// Package gate is the entrance to a member for all network APIs. It turns the token and the
-// certificate of a request into a caller, and provides a store that applies the quota and the
-// memory limits of the caller's connection.
+// Package gate applies the checks that all network APIs of a member share. It identifies the caller by token and certificate. It also
+// provides a store that enforces the quota and the connection's memory limits.
 //
-// The package knows no protocol. An API extracts a [Client] from its request, and calls the gate
-// before it does expensive work for the request.
+// The package is independent of gRPC and HTTP. Each API builds a [Client] from a request, and calls this package before doing expensive
+// work.
 package gate
 
 import (
@@ -24,11 +23,11 @@ type Config struct {
 	// Limits contains the request limits: Ops is etcd's max-txn-ops, RequestBytes is
 	// max-request-bytes. The defaults are those of [kv.Limits].
 	Limits kv.Limits
-	// InFlightBytes is the maximum total size of the running requests of 64 to 256 KiB; default
-	// 512 MiB. Further requests are rejected with [kv.ErrOverloaded].
+	// InFlightBytes limits the total size of the medium-sized requests (64 to 256 KiB each) that run at the same time; default 512 MiB.
+	// Further requests are rejected with [kv.ErrOverloaded].
 	InFlightBytes int64
-	// NoLeader is the time without a leader after which the streams that require a leader end;
-	// default 3 s, as in etcd.
+	// NoLeader is how long the member may be without a leader before it ends the client streams that require one. The default is 3 s,
+	// as in etcd.
 	NoLeader time.Duration
 	// Quota is the maximum total size of keys, values and history in bytes. A write that would exceed the quota raises the alarm
 	// NOSPACE. Zero and negative values mean no quota.
@@ -52,8 +51,8 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// identified is the store for calls whose context already contains the caller. The field renewing wraps that store for
-	// long-running requests, which must continue after changes of users and roles; see [Gate.Renewing].
+	// These stores expect a context that already contains the authenticated caller. The store "renewing" also lets a long request
+	// continue after users or roles have changed; see [Gate.Renewing].
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.

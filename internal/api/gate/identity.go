@@ -28,8 +28,8 @@ func (g *Gate) Identify(ctx context.Context, c Credentials) (context.Context, er
 	return kv.WithCaller(ctx, caller), nil
 }
 
-// Authorize is like [Gate.Identify], and also returns an error if the caller lacks the right. While
-// authentication is on, it rejects anonymous callers for every right.
+// Authorize identifies the caller like [Gate.Identify], and returns an error unless the caller has the given [kv.Right]. While
+// authentication is on, it always rejects anonymous callers.
 func (g *Gate) Authorize(ctx context.Context, c Credentials, need kv.Right) (context.Context, error) {
 	ctx, err := g.Identify(ctx, c)
 	if err != nil || g.auth == nil {
@@ -69,9 +69,10 @@ func (g *Gate) caller(ctx context.Context, c Credentials) (kv.Caller, error) {
 	return kv.Caller{}, nil
 }
 
-// callerWhileDisabled returns the caller of a request while authentication is off on this member. The cluster may already have
-// enabled authentication, because this member can lag behind. If the token may have been issued in a log entry that this member has
-// not applied yet, callerWhileDisabled looks the token up. This lookup makes the member catch up with the cluster.
+// callerWhileDisabled identifies a client while authentication is off on this member. The client is normally anonymous.
+//
+// But the cluster may have just enabled authentication, and this member may lag behind. So if the client's token may be that recent,
+// the member catches up and verifies the token.
 func (g *Gate) callerWhileDisabled(ctx context.Context, c Credentials) (kv.Caller, error) {
 	if !c.HasToken || !g.mayBeNewer(c.Token) {
 		return kv.Caller{}, nil

@@ -14,22 +14,22 @@ func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
 
-// ErrBlocked is the error of a member that receives no changes because it cannot write its log or lacks memory. It wraps
+// ErrBlocked means that this member cannot follow the leader, because it lacks memory or cannot write its Raft log. It wraps
 // [kv.ErrNoLeader], so that clients try another member.
 var ErrBlocked = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
 	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
 }
 
-// RequireProgress calls cancel with [ErrBlocked] if the member receives no changes for the duration [Config.NoLeader], because it
-// cannot write its log or lacks memory ([kv.Status.Blocked]). Without this cancellation, the clients of this member would keep waiting
-// for changes that the other members applied long ago. See also RequireLeader.
+// RequireProgress calls cancel with [ErrBlocked] if the member stays blocked for the duration [Config.NoLeader]. A blocked member
+// receives no changes, because it cannot write its log or lacks memory; see [kv.Status.Blocked]. Its clients would otherwise keep
+// waiting for changes that other members applied long ago. See also RequireLeader.
 func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }
 
-// monitor periodically checks a condition, which is the function in the field holds. If the condition stays false for the duration
-// grace, monitor cancels all registered streams with the error in the field cause.
+// monitor cancels client streams when a required condition, such as having a leader, stays false for a grace period. It calls
+// monitor.holds() periodically to test the condition. The streams end with the error monitor.cause.
 type monitor struct {
 	holds           func() bool
 	cause           error

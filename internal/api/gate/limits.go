@@ -30,8 +30,8 @@ type StreamMemory interface {
 	Add(bytes int64) (remove func(), err error)
 	// ReserveEvents waits until there is memory for events; see [kv.WatchRequest.Reserve].
 	ReserveEvents(ctx context.Context, bytes int64) (release func(), err error)
-	// AfterDelivery calls f as soon as the stream's current response no longer uses memory. Call AfterDelivery after gRPC has sent the
-	// response. For a stream of the JSON gateway, f then runs only after the gateway has passed the response on to its HTTP client.
+	// AfterDelivery calls f as soon as the current response is no longer in memory. Call it after gRPC has sent the response. With the
+	// JSON gateway, the response stays in memory until the gateway has forwarded it to the HTTP client.
 	AfterDelivery(f func())
 }
 

@@ -60,9 +60,10 @@ func (g *Gate) isJWTLogin(ctx context.Context, password string) bool {
 	return len(password) > kv.MaxPassword || g.cfg.OIDC.NamesIssuer(ctx, strings.TrimSpace(password))
 }
 
-// Exchange returns a login for the JWT of a workload, or extends the existing login token. Unlike wrong passwords, rejected JWTs do
-// not block further logins from the client's address. Blocking is unnecessary, because a signature cannot be guessed. It would also
-// be harmful, because one misconfigured Kubernetes pod would lock out all other pods on its node.
+// Exchange logs in a workload with its JWT, or extends its existing login token.
+//
+// Unlike wrong passwords, invalid JWTs never block the client's IP address. A signature cannot be guessed anyway. Also, one
+// misconfigured Kubernetes pod would lock out all pods on its node.
 func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, error) {
 	if !g.auth.Auth().Enabled {
 		if status, err := g.auth.AuthStatus(kv.WithoutCaller(ctx)); err != nil || !status.Enabled {

@@ -10,7 +10,7 @@ import (
 // errReserve ends a read whose result needs more memory than was reserved. The read is then repeated.
 var errReserve = errors.New("not enough memory is reserved for the result of the read")
 
-// UnreservedBytes is the maximum size of a result that needs no reservation, as in [kv.Range.Reserve].
+// UnreservedBytes is the size up to which a request may return a result without first reserving memory for it; see [kv.Range.Reserve].
 const UnreservedBytes = 16 << 10
 
 // ResultMemory reserves memory for the result of one store call; see [kv.Range.Reserve].
@@ -21,9 +21,8 @@ type ResultMemory struct {
 
 	needed, reserved int64
 	release          func() // nil if nothing is reserved
-	// holdsOther is true if the request holds a second memory reservation, which Release does not free. The request must then not
-	// wait for more memory, because that could cause a deadlock: the memory that it waits for may be held by the request itself, or
-	// by another waiting request.
+	// holdsOther is true if the request has a second memory reservation, which Release does not free. Such a request must not wait for
+	// more memory. It could deadlock with itself, or with another request that also holds memory while it waits.
 	holdsOther bool
 }
 
@@ -57,17 +56,17 @@ func (m *ResultMemory) Reserve(bytes int64) error {
 	return nil
 }
 
-// Read calls read. If the call fails because its result needs more memory,
-// Read waits until it can reserve this memory, and repeats the call. read must
-// pass m.Reserve to the store. A request that holds other memory does not wait, and
-// fails with [kv.ErrOverloaded].
+// Read limits the memory for the result of a store read. The callback does the read, and must pass m.Reserve to the store. If too
+// little memory is free, Read waits for more and repeats the callback. A request that already holds memory could deadlock by waiting,
+// so it gets [kv.ErrOverloaded] instead.
 func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 	for {
 		res, err := read()
 		if err == nil {
 			return res, nil
 		}
-		// For the JSON gateway, the memory stays reserved until the HTTP response is sent, even after the call of Release below.
+		// A request of the JSON gateway keeps its memory until the HTTP response is sent, despite the Release below. Remember this: a
+		// request that waits for more memory while it holds some could deadlock.
 		if m.release != nil && m.from.Interface == Gateway {
 			m.holdsOther = true
 		}

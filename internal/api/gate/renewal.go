@@ -20,18 +20,16 @@ func (g *Gate) IsCurrent(ctx context.Context) bool {
 	return !auth.Enabled || c.AuthRevision >= auth.Revision
 }
 
-// Renewing returns a store for requests that last long, such as the wait for a lock. Like a watch,
-// such a request continues after a change of users or roles, with the new permissions of its caller.
-// It fails if its user was deleted or has a new password.
+// Renewing wraps a store for long requests, such as waiting for a lock. If users or roles change meanwhile, the request continues with
+// the client's new permissions. The request fails if its user was deleted or has a new password.
 //
-// The caller must have passed [Gate.IsCurrent] when the request started. The store does not add a
-// caller to a context that has none.
+// [Gate.IsCurrent] must have been true when the request started. The wrapper adds no [kv.Caller] to a context that has none.
 func (g *Gate) Renewing(store kv.Store) kv.Store {
 	return &renewingStore{g, store}
 }
 
-// renew updates the caller in ctx to the current auth revision, and returns the new context and true. It returns the unchanged ctx and
-// false if the caller's auth revision needs no update, or if the caller is no longer valid.
+// renew returns a context in which the caller's identity has the current auth revision, and true. It returns ctx and false if no update
+// is needed, or if the caller's credentials are no longer valid.
 func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
 	if g.IsCurrent(ctx) {
 		return ctx, false

@@ -89,7 +89,7 @@ func (s *RequestStore) Reserve(bytes int64) error {
 	}
 	step := max(bytes-s.collected, s.collected/4) // few reservations for a growing result
 	release, err := s.memory.limits.ReserveResult(s.memory.ctx, s.memory.from, step, false)
-	// A retry of the request may fail again, because the memory that is missing may be held by this request itself.
+	// Advise the user to select fewer keys. A retry alone may not help, because this request itself may have used up the memory.
 	if errors.Is(err, kv.ErrOverloaded) {
 		return kv.WithNextStep(err, fmt.Sprintf("the request needs at least %d KiB for keys and values, and this memory is not free; "+
 			"if it fails again, select fewer keys or raise --memory-limit", bytes>>10))

@@ -8,15 +8,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// callerStore determines the caller again for each store call, because a user can lose rights during
-// a long stream.
+// callerStore is a store wrapper that authenticates the client again for each call. One check would not be enough, because a user can
+// lose permissions during a long stream.
 type callerStore struct {
 	gate        *Gate
 	credentials func(context.Context) Credentials
 }
 
-// Store returns a store that enforces the storage quota. If the context of a call contains no caller yet, the store authenticates the
-// caller with the credentials that the function credentials returns for this context.
+// Store returns a store that authenticates each call and enforces the storage quota. The callback extracts the credentials from the
+// call's context. Authentication is skipped if the context already contains a caller.
 func (g *Gate) Store(credentials func(context.Context) Credentials) kv.Store {
 	return &callerStore{g, credentials}
 }

@@ -82,8 +82,8 @@ func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 		return
 	}
 	go func() {
-		// Using the token extends it only if more than half of its TTL has passed. An interval of 1/8 of the TTL leaves time for several
-		// attempts before the token expires.
+		// Authenticate regularly, so that the token does not expire. This renews the token only after half of its TTL has passed. An
+		// interval of TTL/8 leaves time for several attempts.
 		for retry.Sleep(ctx, cmp.Or(g.cfg.Tokens.ttl, SimpleTokenTTL)/8) {
 			// Ignore the error: if the token is invalid, the next store call of the request fails anyway.
 			_, _ = g.caller(ctx, c)
@@ -109,9 +109,10 @@ func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error)
 	return g.auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
-// mayBeNewer reports whether the token may have been issued at a log index that this member has not applied yet. This matters if
-// another member has already enabled authentication. A simple token (etcd's default kind of login token) ends with the applied index
-// at the time of the login, and mayBeNewer compares that index.
+// mayBeNewer reports whether the token may have been issued after the last entry that this member has applied. The member may then not
+// even know that authentication is on.
+//
+// For etcd's simple tokens, it compares the log index at the end of the token. For access tokens and JWTs, it always returns true.
 func (g *Gate) mayBeNewer(token string) bool {
 	if strings.HasPrefix(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix) ||
 		g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {

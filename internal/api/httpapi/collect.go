@@ -6,13 +6,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants estimate the memory that a handler needs to decode one key and to include it in the response. The estimate is
-// bytesPerKey, plus copiesOfText times the number of bytes that the handler retains of the key and its value.
+// These constants estimate the memory that a handler needs to decode one key and add it to the response. The estimate is bytesPerKey +
+// copiesOfText*n, where n is the number of key and value bytes that the handler keeps.
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
-// Collecting returns a store for a handler that decodes and retains the keys of several reads. The store
-// reserves memory after each read. text returns how many bytes of a key and its value the handler retains,
-// or 0 if the handler skips the key.
+// Collecting wraps s so that each read reserves memory for its result. Use it in an HTTP handler that collects the results of several
+// reads. For each key-value pair, the callback returns how many bytes the handler will keep; 0 means that it skips the pair.
 func Collecting(s Store, text func(*kv.KeyValue) int) Store {
 	return &collectingStore{Store: s, text: text}
 }

@@ -34,8 +34,8 @@ type Streams struct {
 	// Admit is called before a stream starts. It returns an error if the client has reached a limit.
 	// The stream calls release when it has ended. Default: no limit.
 	Admit func(r *Request) (release func(), err error)
-	// AddMemory adds the bytes in [Hooks.Memory] to the memory usage of the client. It returns an
-	// error if this exceeds a limit. Default: no limit.
+	// AddMemory charges the extra memory of a stream ([Hooks.Memory]) to its client, until remove is called. It returns an error if a
+	// memory limit would be exceeded. Default: no limit.
 	AddMemory func(ctx context.Context, bytes int64) (remove func(), err error)
 
 	mu     sync.Mutex
@@ -119,7 +119,8 @@ type Event struct {
 	ID string
 	// Type is the event type that the browser reports; default "message".
 	Type string
-	// Data is the content, usually JSON. If it is empty, the browser only stores the ID.
+	// Data is the content of the server-sent event, usually JSON. If Data is empty, the browser reports no event, and only remembers
+	// the event ID.
 	Data []byte
 }
 
@@ -254,7 +255,8 @@ func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 	// counts towards the limit.
 	limited := kv.CodeOf(err) == kv.ResourceExhausted && r.Header.Get("Last-Event-ID") != ""
 	temporary := kv.CodeOf(err) == kv.Unavailable || limited
-	// Send the status 200 only for GET, because a client that writes would mistake this status for success.
+	// If the client expects server-sent events, send a temporary error as an event, with the HTTP status 200. Do this only for GET. For
+	// a write request, the client would mistake 200 for success.
 	isStream := r.Method == http.MethodGet && AcceptsEvents(r)
 	if !temporary || !isStream {
 		WriteError(w, err)
@@ -296,9 +298,8 @@ func (s *Stream) Close() {
 // closed.
 func (s *Stream) Send(e Event) error { return s.write(e.encode()) }
 
-// SendParts is like Send, but is for an event with a lot of data. It calls the function encode to
-// produce the data. That function must call the callback send for each part except the last. It
-// must return the last part, which must not be empty.
+// SendParts is like Send, but writes the data of a large event in several parts. The callback encode() produces them. It must pass each
+// part except the last to send(). It must return the last part, which must not be empty.
 func (s *Stream) SendParts(id string, encode func(send Parts) (rest []byte)) (err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()

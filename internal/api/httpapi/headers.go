@@ -96,8 +96,8 @@ func (route *Route) rejectBody(r *Request) error {
 
 func (r *Request) isRead() bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
 
-// RejectConditions returns an error if a request for a resource without an ETag has a precondition. It
-// accepts a read with ETags in If-None-Match: caches send such reads, and their condition is true.
+// RejectConditions rejects the headers If-Match and If-None-Match. Call it for resources that have no ETag. As an exception, a read may
+// list ETags in If-None-Match. Caches send such reads, and no ETag can match.
 func (r *Request) RejectConditions() error {
 	noneMatch := r.Header["If-None-Match"]
 	if len(r.Header["If-Match"]) == 0 && (len(noneMatch) == 0 || r.isRead() && noneMatch[0] != "*") {

@@ -82,7 +82,7 @@ func (p *Params) Text(name string) string {
 	return text
 }
 
-// TextOrEmpty is like [Params.Text] for a parameter whose empty value has a meaning, such as a prefix or the position of a page.
+// TextOrEmpty returns the value of a parameter. Unlike [Params.Text], it accepts an empty value, such as an empty key prefix.
 func (p *Params) TextOrEmpty(name string) string {
 	all := p.values[name]
 	if len(all) > 1 {

@@ -13,7 +13,7 @@ import (
 // revision numbers again, but has another ID.
 type Position struct {
 	Revision kv.Revision
-	// Cluster is 0 if the client has sent only a revision, which is the ID of events in version 0.2.0.
+	// Cluster is 0 if the client has sent an event ID without a cluster ID. Concord 0.2.0 used such event IDs.
 	Cluster kv.ClusterID
 }
 

@@ -33,9 +33,9 @@ type recentClient struct {
 	last time.Time
 }
 
-// admit records a request of the client id, or returns an error if the client is new and gets no slot. The member has 2*userLimit
-// slots for clients. A new client gets a slot only if its user occupies fewer slots than are still free. A single user can
-// therefore occupy up to userLimit slots, and several busy users still leave slots for others.
+// admit tracks the client ID of a request, or returns an error if the user has too many IDs. All users share 2*userLimit slots, one per
+// ID. A user gets another slot only while holding fewer slots than are free. So no user gets more than half, and even several busy
+// users leave some slots free.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -21,14 +21,14 @@ var requestIDPattern = regexp.MustCompile(`^([A-Za-z0-9_-]{16,64}):([1-9][0-9]{0
 // maxIdempotencyKey is the maximum length of the header Idempotency-Key in bytes.
 const maxIdempotencyKey = 255
 
-// admitRequestID converts the request ID in an HTTP request to a [kv.RequestID], and applies the limit on the number of
-// clients. Each idempotency key counts as a separate client that sends one request.
+// admitRequestID returns the [kv.RequestID] with which the store detects retries of this HTTP request. It fails if the user has too
+// many client IDs. Each value of the header Idempotency-Key counts as a separate client ID.
 func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
 		user = trust.AuthorName(c)
-		// For a caller with an access token, add the token's ID to the caller's name. A later token can have the same name but other
-		// permissions, and must not receive the saved results of this token's requests.
+		// Token names can be reused, so also add the ID of the token. Otherwise a new token with other permissions could receive the
+		// results that were saved for the old token.
 		if strings.HasPrefix(user, "token:") {
 			user += " " + strconv.FormatUint(c.Token, 16)
 		}
@@ -64,8 +64,8 @@ func (r *Request) Seed() []byte {
 	return sum[:]
 }
 
-// Repeatable returns a store that does not add the request ID to writes. Use it for a write that is safe to repeat, so that
-// the ID remains available for a later write of the handler.
+// Repeatable returns a store for writes that are safe to execute twice. A request ID can protect only one write against duplicate
+// execution. Writes through this store carry no request ID, so the ID stays available for a later write.
 func (r *Request) Repeatable() Store {
 	if r.once == nil {
 		return r.Store
@@ -73,9 +73,8 @@ func (r *Request) Repeatable() Store {
 	return r.once.Store
 }
 
-// UnlessDone detects a retry of a request that has already succeeded. A handler calls it before it rejects a write with the error
-// refusal, because the first attempt may itself have caused the state that the handler objects to. UnlessDone returns nil if a request
-// with the same request ID has already been executed, and otherwise refusal. key is any key that the caller may read and write.
+// UnlessDone returns refusal, unless r is the retry of a write that has already succeeded. It then returns nil. Call it before
+// rejecting a write, because a retry can conflict with its own first attempt. Pass any key that the client may read and write.
 func (r *Request) UnlessDone(key string, refusal error) error {
 	if r.once == nil {
 		return refusal
@@ -89,14 +88,15 @@ func (r *Request) UnlessDone(key string, refusal error) error {
 	return err
 }
 
-// Never returns a transaction whose condition is always false, so it never executes op. Use it to ask whether a request ID was
-// already used: the store answers a known ID with the result of the first request, so success can only come from that request.
+// Never builds a transaction whose condition is always false, so op is never executed. Send it with a request ID to find out whether
+// that ID was already used. For a used ID, the store returns the saved result of the original request. Only in that case can the result
+// report success.
 func Never(op kv.Op) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
 }
 
-// onceStore adds a request ID to each writing transaction until one of them returns no error. The ID can be used again after
-// an error, because the store saves only results under a request ID, not errors.
+// onceStore attaches a request ID to each write transaction until one of them returns no error. Reusing the ID after an error is safe,
+// because the store does not remember failed requests.
 type onceStore struct {
 	Store
 	id   kv.RequestID

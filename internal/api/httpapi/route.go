@@ -65,18 +65,19 @@ type Route struct {
 	Body int64
 	// BodyFollowsSetting is true if the size limit in the field Body is derived from the server setting max-request-bytes.
 	BodyFollowsSetting bool
-	// Events is true for a route that calls [Request.Stream]. Such a route accepts the login token
-	// also in a cookie, because browsers cannot set a header for an event stream. It has no timeout.
+	// Events is true for a route that sends server-sent events with [Request.Stream]. Such a route has no timeout. It also accepts the
+	// login token in a cookie, because browsers cannot set headers for an event stream.
 	Events bool
 	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other routes,
 	// the server calls [Request.RejectConditions].
 	Conditional bool
-	// RequestID is true if the route supports request IDs. The handler must then make its change in its first writing transaction,
-	// because that transaction carries the ID. Fence is true if the route supports [wire.FenceHeader]. A route that writes rejects
-	// these headers unless it supports them.
+	// RequestID is true if the route supports the headers for request IDs. Fence is true if it supports [wire.FenceHeader]. A route
+	// that writes rejects such a header unless it supports it.
+	//
+	// The request ID protects only the handler's first write transaction, so the handler must make its change there.
 	RequestID, Fence bool
-	// Declaration describes the [wire.Endpoint] from which the route was built. It is nil for the handwritten routes, which serve raw
-	// values and event streams.
+	// Declaration describes the typed API endpoint ([wire.Endpoint]) that this route implements. It is nil for routes that serve raw
+	// values or event streams.
 	Declaration *Declaration
 }
 
@@ -108,8 +109,9 @@ type Member struct {
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)
 
-	// clients tracks the clients that number their requests, and idempotencyKeys tracks the values of the header Idempotency-Key.
-	// They have separate limits, so that idempotency keys cannot use up the slots of the other clients.
+	// These fields track recent requests that can be retried safely. "clients" is for requests with a client ID and a sequence number.
+	// "idempotencyKeys" is for requests with the header Idempotency-Key. Each has its own size limit, so that the second kind cannot
+	// crowd out the first.
 	clients, idempotencyKeys recentClients
 }
 
@@ -173,8 +175,8 @@ func (r *Request) errTooLarge(limit int64) error {
 	return kv.WithNextStep(err, "send a smaller body; no setting changes the limit of this route")
 }
 
-// Handle checks the parameters of a request and serves the request. After an error, Handle calls the callback failed, unless that is
-// nil, and then writes the error response. The result is the HTTP status of the error, or 200 if there was no error.
+// Handle checks the parameters of a request and serves the request. It passes any error to the optional callback, and then writes the
+// error response. It returns the HTTP status of the error, or 200 without an error.
 func (route *Route) Handle(w http.ResponseWriter, r *Request, failed func(error)) (status int) {
 	err := route.serve(w, r)
 	if err == nil {

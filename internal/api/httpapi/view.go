@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// View is a response that is computed from the keys with a prefix.
+// View describes an HTTP response whose body is computed from all keys under a prefix.
 type View struct {
 	Prefix string
 	// Read computes the body of the response from the current keys. The body must not be empty.

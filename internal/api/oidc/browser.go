@@ -31,8 +31,8 @@ type Attempt struct {
 	Verifier string
 }
 
-// derive returns the value of the OAuth parameter "state" or "nonce", as selected by purpose. Both values depend on the
-// secret a.Verifier, so the issuer's response to another attempt does not match.
+// derive computes the OAuth parameter that purpose names: "state" or "nonce". The value depends on a.Verifier, the secret of this login
+// attempt. A response that belongs to another attempt therefore does not match.
 func (a *Attempt) derive(purpose string) string {
 	mac := hmac.New(sha256.New, []byte(a.Verifier))
 	fmt.Fprintf(mac, "%q %q %q", purpose, a.Issuer, a.RedirectURI)
@@ -147,7 +147,8 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	}
 	if err != nil {
 		s.log.Warn("cannot finish a login with a browser", "issuer", i.Name, "error", err)
-		// Request the issuer's keys to test the connection. If this fails too, Findings reports the issuer as unreachable.
+		// Test the connection by fetching the issuer's signing keys. If the fetch fails too, the method Findings reports the issuer as
+		// unreachable.
 		s.nextFetch(i)
 		return "", kv.WithNextStep(kv.Errorf(kv.Unavailable, "the issuer %s is unreachable", i.Name),
 			"try again, or use another member; the log of this member has the cause")
@@ -168,8 +169,8 @@ func (s *Service) setRejectedSecret(i trust.Issuer, secret *string) {
 	s.contactOf(i).rejectedSecret = secret
 }
 
-// hasRejectedSecret reports whether the issuer has rejected the client secret that this member has now. A missing secret
-// counts as the empty secret.
+// hasRejectedSecret reports whether the issuer has rejected this member's current OAuth client secret. A missing secret is treated as
+// an empty one, which can also be rejected.
 func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	s.mu.Lock()
 	rejected := s.contactOf(i).rejectedSecret
@@ -177,7 +178,7 @@ func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	if rejected == nil {
 		return false
 	}
-	// Ignore the error, because the periodic request for the issuer's keys already reports an unreadable secret file.
+	// Ignore an unreadable client secret file here. The periodic download of the issuer's signing keys already reports that error.
 	_, current, _ := s.clientFor(&i)
 	return current == *rejected
 }

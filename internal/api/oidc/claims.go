@@ -23,8 +23,8 @@ func parseClaims(payload []byte) (c claims, err error) {
 	return c, err
 }
 
-// removeUnverifiedEmail removes and returns the claim email if the issuer marks the address as unverified, because anybody
-// could have entered such an address. Entra ID uses the claim xms_edov instead of email_verified.
+// removeUnverifiedEmail deletes the JWT claim "email" if the issuer marks it as unverified, and returns the deleted address. Anybody
+// could have entered such an address. The mark is in the claim "email_verified", or in "xms_edov" for Microsoft Entra ID.
 func (c claims) removeUnverifiedEmail() (email string) {
 	for _, name := range [...]string{"email_verified", "xms_edov"} {
 		_, stated := c[name]
@@ -57,7 +57,7 @@ func (c claims) values(name string) (texts []string) {
 		if name[at] != '.' {
 			continue
 		}
-		// A nested object takes precedence over a claim whose own name contains the dot.
+		// The name "a.b" can mean a claim called "a.b", or the field b of the object a. The object takes precedence.
 		if inner, ok := c[name[:at]].(map[string]any); ok {
 			return claims(inner).values(name[at+1:])
 		}
@@ -67,9 +67,11 @@ func (c claims) values(name string) (texts []string) {
 
 func (c claims) first(name string) string { return cmp.Or(c.values(name)...) }
 
-// name returns the name of the caller. The name includes the Kubernetes pod, the GitHub Actions run or the GitLab CI job. For a person
-// without a verified email address, it includes the unverified address or the claim preferred_username, marked as unverified. The
-// person may have chosen that text freely, so it is never used to select a caller.
+// name derives the caller's name from the claims of a JWT. If the JWT names a Kubernetes pod, GitHub Actions run or GitLab CI job, the
+// result includes it.
+//
+// For a person without a verified email address, the result includes the unverified address or preferred_username. People can choose
+// this text freely. So it is marked as unverified, and never used to look up a caller.
 func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
 	const maxStated = 64
 	issuer, stated := i.Name, cmp.Or(unverifiedEmail, c.first("preferred_username"))
@@ -167,21 +169,22 @@ func (id *identity) explain(rules []*trust.Rule) (lines []string) {
 	return lines
 }
 
-// ownerClaims lists public issuers, from which anybody can get a JWT. For each issuer, it lists the claims that identify one
-// customer. Names of repositories or organizations are not listed, because another customer can register a name that has
-// become free.
+// ownerClaims lists public issuers, from which anybody can get a JWT. It maps each issuer to the claims that reliably identify one
+// customer. Repository and organization names are not reliable: once a name is given up, another customer can take it.
 var ownerClaims = map[string][]string{
 	"https://token.actions.githubusercontent.com": {"repository_id", "repository_owner_id", "enterprise_id"},
 	"https://gitlab.com":                          {"project_id", "namespace_id"},
 	"https://accounts.google.com":                 {"hd", "sub", "email"},
 }
 
-// checkConditions returns an error if a condition is malformed, or if the conditions could match every JWT of the issuer.
-// For an issuer in ownerClaims, a condition must require an exact value for one of the listed claims.
+// checkConditions rejects the conditions of a login rule if they are malformed, or could match every JWT of the issuer.
+//
+// Anybody can get a JWT from a public issuer such as GitHub. For these issuers, one condition must identify the customer without
+// wildcards; see ownerClaims.
 func checkConditions(conditions []string, issuer *trust.Issuer) error {
 	owners, selects := ownerClaims[issuer.URL], false
-	// A JWT from a browser login identifies a person, and has no claims about a CI project. A condition must therefore require a
-	// certain person or group instead.
+	// For a public CI issuer such as GitLab, a login rule must normally identify a project. But JWTs from browser logins contain no
+	// project. For them, the rule must identify a person or group.
 	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") {
 		owners = []string{"sub", "email", "groups_direct"}
 	}

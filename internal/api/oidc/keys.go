@@ -20,11 +20,11 @@ import (
 )
 
 const (
-	// A member requests the keys of an issuer once per refreshInterval, and after a failure once per retryInterval. JWTs
-	// with an unknown key cause at most one request per minInterval.
+	// These intervals control how often a member downloads the signing keys of an issuer. refreshInterval is the normal interval, and
+	// retryInterval applies after a failure. A JWT with an unknown signing key triggers a download too, at most once per minInterval.
 	refreshInterval, retryInterval, minInterval = 5 * time.Minute, 15 * time.Second, time.Second
-	// recoveryTime is the time that workloads have to obtain a new JWT after an outage of the issuer. During this time, a login with an
-	// expired JWT fails with a temporary error instead of a permanent one, because the workload could not renew its JWT.
+	// recoveryTime is a grace period after an outage of a JWT issuer. Clients could not renew their JWTs during the outage. In this
+	// period, a login with an expired JWT therefore gets a temporary error instead of a permanent one.
 	recoveryTime = 2 * time.Minute
 
 	maxKeys, minRSABits = 100, 2048
@@ -35,7 +35,8 @@ const (
 type contact struct {
 	issuer trust.Issuer
 	keys   []jose.JSONWebKey // issuer.Keys, decoded
-	// next is the scheduled request for the issuer's keys that has not been sent yet, or nil. last is the most recent request.
+	// These fields describe downloads of the issuer's signing keys. "next" is the download that is scheduled but has not started, or
+	// nil. "last" is the most recent download.
 	next, last          *fetch
 	fetchedAt, failedAt time.Time
 	problem             error // of the last finished fetch
@@ -61,7 +62,8 @@ func (f *fetch) wait(ctx context.Context) bool {
 	}
 }
 
-// contactOf returns this member's state for an issuer, and creates the state if necessary. The caller holds s.mu.
+// contactOf returns what this member keeps in memory about a JWT issuer, such as its signing keys. It creates the entry if necessary.
+// The caller holds s.mu.
 func (s *Service) contactOf(i trust.Issuer) *contact {
 	c := s.contacts[i.Name]
 	if c == nil || !c.issuer.SameAs(i) {
@@ -81,8 +83,8 @@ func (s *Service) storedKeys(i trust.Issuer) []jose.JSONWebKey {
 	return s.contactOf(i).keys
 }
 
-// nextFetch schedules a request for the issuer's signing keys, or returns a scheduled request that has not been sent yet. Because the
-// request starts after this call, its result includes the signing key of each JWT that was issued before the call.
+// nextFetch schedules a download of the issuer's signing keys, unless one is already waiting to start. It returns that download. It
+// never returns a running download, which could miss the key of a JWT that was just issued.
 func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,7 +169,8 @@ func (s *Service) Run(ctx context.Context) {
 	s.running.Wait()
 }
 
-// Status returns the number of stored keys of an issuer, and the error of this member's last request for them.
+// Status returns the number of public signing keys that are stored for a JWT issuer. It also returns the error of this member's last
+// attempt to fetch them.
 func (s *Service) Status(i trust.Issuer) (keys int, problem error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -191,8 +194,8 @@ func (s *Service) Findings(member string) (found []kv.Finding) {
 	return found
 }
 
-// parseKeys returns the public signing keys in a JSON Web Key Set. The result stored is the JSON text of a key set that contains
-// only these keys, in sorted order. parseKeys ignores keys of unknown types, as RFC 7517 advises in section 5.
+// parseKeys extracts the public signing keys from a JSON Web Key Set. The second result contains the same keys as a sorted key set in
+// JSON. Keys of unknown types are ignored (RFC 7517, section 5).
 func parseKeys(data []byte) (keys []jose.JSONWebKey, stored string, err error) {
 	var set struct{ Keys []json.RawMessage }
 	if json.Unmarshal(data, &set) != nil {

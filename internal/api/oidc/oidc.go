@@ -25,8 +25,8 @@ type Service struct {
 	secretsDir string
 	log        *slog.Logger
 
-	// ctx is the context for requests for an issuer's keys. It belongs to the service, because several logins can share one
-	// request.
+	// ctx is used to fetch the signing keys of JWT issuers. The context of a single login is not suitable, because several logins can
+	// wait for the same fetch.
 	ctx     context.Context
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -89,10 +89,10 @@ func (s *Service) logIn(ctx context.Context, id *identity, rules []*trust.Rule, 
 	return add(trust.TokenPrefix+rand.Text(), false)
 }
 
-// Explanation describes the name and the access that a login with a JWT would have.
+// Explanation is the result of a dry run of a JWT login: the name and the permissions that the client would get.
 type Explanation struct {
-	// Name is the caller's name after a login, or empty if the JWT is invalid. Refused is the reason why a login would be refused,
-	// or empty if a rule matches.
+	// Name is the name under which the JWT would log in. It is empty if the JWT is invalid. Refused says why the login would fail. It
+	// is empty if a login rule matches the JWT.
 	Name, Refused string
 	// Details contains one line of explanation for each rule of the JWT's issuer. If the JWT is not valid, it contains one line for
 	// each issuer instead.

@@ -82,7 +82,8 @@ type SecretKeysChange struct {
 	Remove   bool     `json:"remove,omitempty"`
 }
 
-// HideValues removes the old and new values and their sizes from each change for whose key the function hides returns true.
+// HideValues removes the old and new values, and their sizes, from some of the changes. The callback selects these changes by their
+// key.
 func HideValues(changes []KeyChange, hides func(key []byte) bool) {
 	for i := range changes {
 		if c := &changes[i]; c.Omitted == "" && hides(c.bytes()) {

@@ -47,8 +47,7 @@ func AuthorHeaders(a *kv.Author) map[string]string {
 	return h
 }
 
-// HasStatedFields reports whether the author a has any field set that a client provides itself, such as Name or Message. It returns false
-// if a is nil.
+// HasStatedFields reports whether any client-supplied field of the author is set, such as Name or Message. It returns false for nil.
 func HasStatedFields(a *kv.Author) bool {
 	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0 || a.OverrideSchema)
 }

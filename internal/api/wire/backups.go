@@ -20,8 +20,8 @@ type Backups struct {
 	Problem           string   `json:"problem" doc:"The reason why backups fail or are too old; empty if there is no problem."`
 }
 
-// maxUploadAge is the age above which the last upload of a backup is too old. Even an idle cluster uploads every five
-// minutes. A full backup is too old after twice the backup interval plus maxUploadAge. The alerts use the same limits.
+// maxUploadAge is the time after which the next backup upload is overdue. Even an idle cluster uploads every five minutes. A full
+// backup is overdue after twice the backup interval plus maxUploadAge. The alerts use the same limits.
 const maxUploadAge = 10 * time.Minute
 
 // fromBackups returns the state of the scheduled backups, or nil if no member has scheduled backups. It prefers the status report of
@@ -142,8 +142,8 @@ func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	return append(notes, ignoredSettings(o)...)
 }
 
-// otherDestination returns a warning about the first member whose backup location is missing or differs from the argument destination. If
-// that member became the leader, no more backups would be stored at the given destination. The result is "" if there is no such member.
+// otherDestination returns a warning if a member is not configured with the given backup destination, and otherwise "". Backups to this
+// destination would stop if that member became the leader.
 func otherDestination(o *kv.Overview, destination string) string {
 	for i := range o.Members {
 		switch m := &o.Members[i]; {

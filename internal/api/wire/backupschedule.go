@@ -142,8 +142,8 @@ func backupMembers(s *kv.StoredBackupSchedule, o *kv.Overview) []BackupMember {
 	return all
 }
 
-// testOf returns the result of the test in which the member m has tried to use the backup destination. It returns nil if m has not
-// reported such a test for the given version of the backup schedule.
+// testOf returns the result of member m's test of the backup destination. It returns nil if m has reported no result for this version
+// of the backup schedule.
 func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	if m.Report == nil || m.Report.Backups.Test == nil || m.Report.Backups.Test.Version != version {
 		return nil
@@ -151,8 +151,8 @@ func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	return m.Report.Backups.Test
 }
 
-// otherStorage returns a warning if the member m and the leader have the same setting for the backup destination, but do not share the
-// storage, for example because the setting names a local directory. m must have tested the destination; see testOf.
+// otherStorage returns a warning if m and the leader use the same backup path, but do not share the storage behind it. For example, the
+// path can be a local directory on each machine. m must have reported a test of its backup storage; see testOf.
 func otherStorage(m *kv.MemberOverview, version uint64, o *kv.Overview) string {
 	i := slices.IndexFunc(o.Members, func(l kv.MemberOverview) bool { return l.ID == o.Leader })
 	if i < 0 {

@@ -20,7 +20,7 @@ var GetDiagnosis = Endpoint[None, kv.Diagnosis]{
 	Description: "The member asks all other members. It does not need a quorum.",
 }
 
-// SettingFindings returns the problems of the backups, and the settings in which the members differ.
+// SettingFindings reports backup problems, and settings whose values differ between members.
 func SettingFindings(o *kv.Overview) (all []kv.Finding) {
 	for _, note := range backupNotes(fromBackups(o, time.Now()), o) {
 		problem, next, _ := strings.Cut(note, "; ")

@@ -23,7 +23,7 @@ type Endpoint[Request, Response any] Spec
 // None is the request of an endpoint without a request body.
 type None struct{}
 
-// Spec contains the properties of an [Endpoint] other than its types.
+// Spec describes an [Endpoint] of the HTTP API, except for the Go types of its request and response.
 type Spec struct {
 	Method string
 	// Path can end with one wildcard. {name} is a single segment, and {name...} is the rest of the path.
@@ -51,8 +51,8 @@ type Spec struct {
 	Example string
 	// Result describes a successful response; empty means "Done."
 	Result string
-	// Alternative is set if the response can have a second JSON type besides the endpoint's response type. It is then a value of that
-	// second Go type, and otherwise nil.
+	// Alternative describes a second JSON type that the endpoint can return. It is a value of the matching Go type, or nil if there is
+	// only one type.
 	Alternative any
 	// Text is true if the response can be plain text.
 	Text bool
@@ -109,8 +109,8 @@ func (e *Endpoint[Request, Response]) Target(name string, query url.Values) stri
 	return target
 }
 
-// ExtraTags returns struct tags for the OpenAPI generator that cannot be written in the types themselves, because these are slices
-// or belong to public packages. The map key is PACKAGE.TYPE.FIELD. These tags override the field's own tags.
+// ExtraTags returns additional struct tags for the OpenAPI generator, by PACKAGE.TYPE.FIELD. They override a field's own tags. They are
+// for types that cannot carry such tags: slices, and types of public packages.
 func ExtraTags() map[string]reflect.StructTag {
 	all := maps.Clone(serviceTags)
 	maps.Copy(all, lockTags)

@@ -17,8 +17,8 @@ type errorRow struct {
 	// errors.
 	reason string
 	grpc   grpcStatus
-	// sendMessage is true if the gRPC status must also contain the message of err. Clients need the message if they do not recognize
-	// the string in the field reason, which identifies the error.
+	// sendMessage is true if the details of the gRPC status must always include the error's text. Clients that do not know this error
+	// need the text.
 	sendMessage bool
 	// http is the HTTP status of the error. If it is 0, the status is derived from the error's code; see codeTable.
 	http int
@@ -43,9 +43,10 @@ func rowOf(err error) *errorRow {
 	return findRow(func(r *errorRow) bool { return errors.Is(err, r.err) })
 }
 
-// recognize returns the error in errorTable that the string reason identifies, or nil. If no row has this reason, recognize
-// compares the code and the message instead, and ignores details after a colon in the message. This is necessary because older
-// servers send no reason over HTTP, and send the reason OTHER for some errors over gRPC.
+// recognize finds the error in errorTable that a server has sent, or returns nil. It first searches by the reason string. If that
+// fails, it searches by code and message, ignoring details after a colon.
+//
+// The fallback is for older servers. They send no reason over HTTP, and sometimes only the reason OTHER over gRPC.
 func recognize(reason string, code kv.Code, message string) *kv.Error {
 	row := findRow(func(r *errorRow) bool { return r.reason == reason })
 	if row == nil {
@@ -60,7 +61,7 @@ func recognize(reason string, code kv.Code, message string) *kv.Error {
 	return row.err
 }
 
-// withCause returns an error that wraps cause, unless cause is nil.
+// withCause returns an error with the given code and message. If cause is not nil, the error wraps it.
 func withCause(code kv.Code, message string, cause *kv.Error) *kv.Error {
 	err := &kv.Error{Code: code, Message: message}
 	if cause != nil {
@@ -77,8 +78,8 @@ func knownCode(err error) kv.Code {
 	return kv.Internal
 }
 
-// Advice returns a text that tells the user what to do about err and that is not specific to one API. cause is the error variable in
-// errorTable for which the text was written. Advice returns "" and nil if errorTable has no such text for err.
+// Advice tells the user what to do about err, in words that suit every API. The second result is the sentinel error in errorTable that
+// the advice belongs to. Without advice, the results are "" and nil.
 func Advice(err error) (advice string, cause error) {
 	row := findRow(func(r *errorRow) bool { return r.advice != "" && errors.Is(err, r.err) })
 	if row == nil {

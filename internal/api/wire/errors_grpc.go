@@ -31,9 +31,8 @@ type grpcStatus struct {
 	messages []string
 }
 
-// etcd describes an error that etcd also has. The argument sent is the gRPC status that the server sends for it. The message of this
-// status identifies the error, so the status details need no reason string. alternatives are further statuses with which etcd reports the
-// same error.
+// etcd describes how gRPC transmits an error that both Concord and etcd have. Concord sends the first argument. The other arguments are
+// variants that etcd can send. Clients recognize all of them by their message text, so the status needs no extra identifier.
 func etcd(sent error, alternatives ...error) grpcStatus {
 	s := grpcStatus{status: sent}
 	for _, err := range append(alternatives, sent) {
@@ -42,9 +41,9 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// like describes an error that is sent as the gRPC status in the argument sent, although the message of that status does not identify the
-// error. Either another error uses the same status, or etcd does not have the error. The server therefore adds a reason string to the
-// status details, by which the client identifies the error.
+// The function like() declares the gRPC status for an error that clients cannot identify by the status alone. This applies if two
+// errors share a status, or if etcd does not have the error. The status is therefore sent with a string in its details that identifies
+// the error.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
 // ownStatus returns a gRPC status with the code and the message of err. The message gets the same prefix as etcd's messages.
@@ -92,9 +91,9 @@ func StartingStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
 }
 
-// BlockedStatus returns the gRPC status of a member that receives no changes because it cannot write its log or lacks memory.
-// Concord's client converts the status to [kv.ErrNoLeader]. The message differs from etcd's "no leader" on purpose: after that
-// message, etcd's client would give up its watches and leases.
+// BlockedStatus returns the gRPC status of a member that cannot follow the leader, because it lacks memory or cannot write its log.
+// Concord's client converts the status to [kv.ErrNoLeader]. The message must not be etcd's "no leader", or etcd's client would give up
+// its watches and leases.
 func BlockedStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), rowOf(kv.ErrNoLeader).reason, map[string]string{"message": message})
 }
@@ -110,7 +109,7 @@ func withDetail(st *status.Status, reason string, metadata map[string]string) er
 	return detailed.Err()
 }
 
-// EtcdError returns the error that a message of etcd means, or nil.
+// EtcdError converts an error message of etcd to the corresponding Concord error. It returns nil for an unknown message.
 func EtcdError(message string) *kv.Error {
 	if row := findRow(func(r *errorRow) bool { return slices.Contains(r.grpc.messages, message) }); row != nil {
 		return row.err
@@ -145,7 +144,8 @@ func FromStatus(st *status.Status) error {
 	return withCause(known.Code, message, known)
 }
 
-// fromOwnStatus converts a gRPC status back to an error, if the status contains the error's own code and message instead of etcd's.
+// fromOwnStatus converts a gRPC status to a Concord error. It is for errors that the server has sent with their original code and
+// message, without translating them to an etcd error.
 func fromOwnStatus(st *status.Status, reason string) error {
 	code, message := CodeOfStatus(st.Code()), strings.TrimPrefix(st.Message(), etcdPrefix)
 	known := recognize(reason, code, message)

@@ -18,7 +18,8 @@ var ErrConditionFailed = &kv.Error{Code: kv.FailedPrecondition, Message: "the co
 // ErrUnsupportedMedia is the error of an HTTP request whose body has an unsupported type or content coding.
 var ErrUnsupportedMedia = &kv.Error{Code: kv.InvalidArgument, Message: "the format of the request body is not supported"}
 
-// ErrOtherCluster is the error of an HTTP request that names another cluster, in a header or in the position of a stream.
+// ErrOtherCluster means that an HTTP request contains the ID of another cluster. The ID can be in a header, or in the event ID at which
+// a stream resumes.
 var ErrOtherCluster = &kv.Error{Code: kv.FailedPrecondition, Message: "the request is for another cluster"}
 
 // ErrRequestIDReused is the error of an HTTP request whose request ID was already used for different operations.

@@ -59,7 +59,7 @@ func FromBlame(b *history.BlameResult) Blame {
 	return Blame{keys, FromGaps(b.Gaps), fromNext(b.Next), b.Revision, b.Hidden}
 }
 
-// KeySelection is a key, a range or a prefix in a request body.
+// KeySelection is the part of a request body that selects one key, a key range or a prefix.
 type KeySelection struct {
 	Key          *string `json:"key,omitempty" input:"nonnull" doc:"One key, or the first key of a range."`
 	KeyBase64    string  `json:"key_base64,omitempty"`
@@ -69,7 +69,7 @@ type KeySelection struct {
 	PrefixBase64 string  `json:"prefix_base64,omitempty"`
 }
 
-// SelectKeys returns the selection for the fields Key and End of a [kv.Range].
+// SelectKeys converts the bounds of a [kv.Range] to their JSON form: a single key, a prefix or a range.
 func SelectKeys(key, end []byte) (s KeySelection) {
 	switch {
 	case len(key) == 0:

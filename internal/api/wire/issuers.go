@@ -20,7 +20,8 @@ var (
 		Summary: "Start a login with the authorization code flow. The member stores nothing.",
 	}
 	FinishBrowserLogin = Endpoint[BrowserLoginEnd, ExternalLogin]{
-		// The path is directly below /v1, so that a browser sends the cookie to the whole API; see loginPath.
+		// The path must be directly below /v1. This route sets the login cookie, and a browser sends that cookie only to paths below
+		// the route's parent; see loginPath.
 		Method: http.MethodPost, Path: "/v1/sso-finish", Public: true,
 		Summary:     "Exchange the response of the issuer for a token.",
 		Description: `With the header "` + CookieHeader + `: true", the token is only stored in the login cookie.`,

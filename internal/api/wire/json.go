@@ -29,9 +29,8 @@ func TextOf(b []byte) (text *string, encoded string) {
 	return nil, base64.StdEncoding.EncodeToString(b)
 }
 
-// BytesOf returns the key or value in the two JSON fields of a request: either text in the field
-// called name, or base64 in the field with the suffix _base64. The result is nil if both are
-// missing.
+// BytesOf decodes a key or value from a JSON request. The request can send it as text, as in "key", or in base64, as in "key_base64".
+// The result is nil if both fields are missing.
 func BytesOf(name string, text *string, encoded string) ([]byte, error) {
 	switch {
 	case text != nil && encoded != "":
@@ -48,7 +47,8 @@ func BytesOf(name string, text *string, encoded string) ([]byte, error) {
 	return b, nil
 }
 
-// RequiredBytes is like [BytesOf] for a request that must have exactly one of the two fields. The field can be empty.
+// RequiredBytes decodes a value that a JSON request contains either as text (field NAME) or in base64 (field NAME_base64). Unlike
+// [BytesOf], it requires exactly one of these fields. An empty value is allowed.
 func RequiredBytes(name string, text, encoded *string) ([]byte, error) {
 	switch {
 	case (text == nil) == (encoded == nil):

@@ -7,8 +7,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The endpoints for keys whose bodies are JSON. api/internal/generate/keys.yaml describes the routes for raw
-// values and streams.
+// These key endpoints use JSON bodies. The routes for raw values and streams are described in api/internal/generate/keys.yaml.
 var (
 	Txn = Endpoint[Transaction, TxnResult]{
 		Method: http.MethodPost, Path: "/v1/txn", RequestID: true, Fence: true,

@@ -6,12 +6,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// CookieHeader is the header without which a member ignores the login cookie. A page of another site
-// cannot send it, because no member permits it in the response to a CORS preflight request.
+// CookieHeader must be present in a request, or the member ignores the login cookie. This blocks cross-site requests: pages of other
+// sites cannot send the header, because members never allow it in a CORS preflight response.
 const CookieHeader = "Concord-Cookie"
 
-// loginPath must be directly below /v1. The login cookie has no attribute Path, so a browser sends the cookie to all paths
-// below the parent of loginPath (RFC 6265, section 5.1.4). This also works if a reverse proxy adds a path prefix.
+// loginPath must be directly below /v1, so that browsers send the login cookie to the whole API. The cookie has no Path attribute, so
+// its path defaults to the parent of loginPath (RFC 6265, section 5.1.4). This default also works if a reverse proxy adds a path
+// prefix.
 const loginPath = "/v1/login"
 
 // The endpoints for the login of a browser.

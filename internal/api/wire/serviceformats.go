@@ -19,8 +19,8 @@ const (
 	FormatText       = "text"
 )
 
-// EncodeServices returns the instances of services in a format. single is true if the client has requested
-// one service by its name.
+// EncodeServices encodes the services and their instances in the given format, such as [FormatHosts]. The argument single is true if
+// the client has requested one service by its name.
 func EncodeServices(format string, services []service.Service, single bool) (out []byte) {
 	switch {
 	case format == FormatHosts:
@@ -53,7 +53,8 @@ func appendMassFailure(out []byte, s *service.Service) []byte {
 	return fmt.Appendf(out, "# mass failure of %s: the list contains the last healthy instances\n", s.Name)
 }
 
-// encodeHosts returns lines in the format of /etc/hosts. This format cannot contain instances with a host name.
+// encodeHosts formats the service instances as lines for /etc/hosts. It skips instances whose address is a host name, because the
+// format needs an IP address.
 func encodeHosts(services []service.Service) (out []byte) {
 	for _, s := range services {
 		out = appendMassFailure(out, &s)

@@ -21,8 +21,9 @@ const (
 // it silently ignores the header, but rejects a request with the parameter.
 const RequestIDParam = "request-id"
 
-// httpClientMark is the prefix of the client IDs of all HTTP requests. The gRPC API rejects IDs with this prefix. gRPC callers
-// choose their IDs freely, so they could otherwise use the ID of an HTTP client and read the saved results of another user.
+// httpClientMark is the prefix of the client IDs that the server derives for HTTP requests. Members save write results by client ID, to
+// answer retries. A gRPC caller chooses its own ID, and could thus read the saved results of an HTTP user. To prevent this, the gRPC
+// API rejects IDs with this prefix.
 const httpClientMark = "\xffhttp"
 
 // HTTPClientID derives the [kv.RequestID.Client] from a user and the client name that this user has chosen. All members and all

@@ -91,8 +91,8 @@ func ReadIdentities(r io.Reader) (Identities, error) {
 	return identities, nil
 }
 
-// Write compresses the output of write, encrypts it if there are recipients, and writes the result to w.
-// It uses one goroutine and about 5 MiB of memory. After an error, the result is incomplete and unreadable.
+// Write compresses the data that the callback produces, and writes it to w. If public keys are given, it also encrypts the data for
+// them. It uses one goroutine and about 5 MiB of memory. After an error, the output is incomplete and unreadable.
 func Write(w io.Writer, to Recipients, write func(io.Writer) error) error {
 	if len(to) == 0 {
 		return compress(w, write)

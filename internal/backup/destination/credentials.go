@@ -21,13 +21,13 @@ import (
 )
 
 const (
-	// credentialsAge is the time after which credentials are read again, so that a file can be replaced.
+	// credentialsAge is how long credentials are cached. They are then read again, because the credentials file may have been replaced.
 	credentialsAge = time.Minute
 	// roleTimeout limits a request for the credentials of the machine's IAM role. The limit is necessary because such a request
 	// receives no response on a machine outside of a cloud.
 	roleTimeout = 5 * time.Second
-	// maxSecrets is the maximum number of secret strings that redact removes from error messages. It is enough for the last two sets
-	// of credentials, each with three values in plain and in URL-encoded form.
+	// maxSecrets is how many secret strings are remembered for removal from error messages. It covers the last 2 sets of credentials *
+	// 3 values * 2 forms (plain and URL-encoded).
 	maxSecrets = 12
 )
 
@@ -133,7 +133,8 @@ func hasDefaultProfile() bool {
 		hasDefaultSetting(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), inHome("config")), isCredential)
 }
 
-// hasDefaultSetting reports whether the default profile in a file has a matching setting, or the file cannot be parsed.
+// hasDefaultSetting reports whether the default profile in an AWS configuration file has a setting for which match(name) is true. It
+// also returns true if the file exists but cannot be read or parsed.
 func hasDefaultSetting(path string, match func(name string) bool) bool {
 	if _, err := os.Stat(path); err != nil { // also if a service has no access to the home directory
 		return false

@@ -14,7 +14,7 @@ import (
 // Store contains named objects. Names are relative, with slashes. All methods are safe for concurrent use,
 // and their errors contain no credentials.
 type Store interface {
-	// Put stores the output of write. The object gets its name only when it is complete and durable.
+	// Put creates an object, whose content the callback writes. The object appears under its name only when it is complete and durable.
 	Put(ctx context.Context, name string, write func(io.Writer) error) error
 	// Get opens an object.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
@@ -50,7 +50,7 @@ type Options struct {
 	CheckSpace func(dir string) error
 }
 
-// IsURL reports whether location starts with a scheme. A single letter is a drive of Windows.
+// IsURL reports whether location starts with a URL scheme. A Windows drive letter, such as "C:", does not count as a scheme.
 func IsURL(location string) bool {
 	found, _ := regexp.MatchString(`^([A-Za-z][A-Za-z0-9+.-]+://|[sS]3:)`, location)
 	return found

@@ -67,8 +67,8 @@ func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) 
 			return access, err
 		}
 		if err := os.Chmod(dir, groupDir); err != nil {
-			// Create the directory without access for the owner's group. If another member then cannot access the directory, its periodic
-			// test of the destination reports that.
+			// Continue without permissions for the Unix group. If another member then cannot use the directory, its periodic test of
+			// the backup destination reports this.
 			return access, vfs.OS().MkdirAll(filepath.Dir(d.path(name)))
 		}
 	}
@@ -108,8 +108,8 @@ func (d *directory) Get(_ context.Context, name string) (io.ReadCloser, error) {
 	return os.Open(d.path(name))
 }
 
-// maxDepth is the number of slashes in the name of a backup. List ignores deeper files, so that a wrong
-// directory, such as /, does not start a long search.
+// maxDepth is the number of directory levels between the destination directory and a backup file. List searches no deeper, so that it
+// stays fast even with a wrong destination, such as /.
 const maxDepth = 2
 
 func (d *directory) List(ctx context.Context, dir, after string) (objects []Object, err error) {
@@ -154,7 +154,7 @@ func (d *directory) Delete(_ context.Context, name string) error {
 	return nil
 }
 
-// IsPrivate reports whether dir is below a mount of systemd's PrivateTmp.
+// IsPrivate reports whether dir is inside a private temporary directory that systemd has mounted for this service (PrivateTmp).
 func IsPrivate(dir string) bool {
 	mounts, _ := os.ReadFile("/proc/self/mountinfo") // only Linux has it
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {

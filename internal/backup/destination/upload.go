@@ -37,8 +37,10 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	return err
 }
 
-// upload sends a small object with one request, and a large one in parts. A failed request is retried on its own. The type does not
-// use minio.Client.PutObject, because that needs three requests and a buffer for a whole part for each object of unknown size.
+// upload writes one object to a bucket: a small one with one request, a large one in parts. Only the failed request is retried.
+//
+// minio.Client.PutObject is too costly here. For each object of unknown size, it makes three requests and allocates a buffer for a
+// whole part.
 type upload struct {
 	ctx    context.Context
 	bucket *bucket
@@ -65,8 +67,7 @@ func (u *upload) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// checksums returns the values of the headers Content-MD5, which buckets with an object lock require,
-// and X-Amz-Content-Sha256.
+// checksums returns the values of the headers Content-MD5 and X-Amz-Content-Sha256. Buckets with S3 Object Lock require Content-MD5.
 func (u *upload) checksums() (md5Base64, sha256Hex string) {
 	m, s := md5.Sum(u.buffer), sha256.Sum256(u.buffer)
 	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])

@@ -21,8 +21,8 @@ type Plan struct {
 	// Delete enables the deletion of keys that exist only in the target store. Keys that Concord
 	// reserves for its own data are not deleted.
 	Delete bool
-	// KeepLeased prevents the option Delete from deleting keys that have a lease. This is meant for a source without leases: such keys then
-	// belong to running clients of the target store, for example as locks.
+	// KeepLeased exempts keys with a lease from the option Delete. Set it if the source store has no leases. Leased keys in the target
+	// store then belong to its running clients, for example as locks.
 	KeepLeased bool
 	// OnExtra, if not nil, receives each key that exists only in the target store.
 	OnExtra func(key []byte, deleted bool)
@@ -96,7 +96,8 @@ func (c *Copier) Run(ctx context.Context) error {
 		if !c.hasQuota(ctx) {
 			return c.merge(ctx, mergePass{extraKeys: true, sourceKeys: true})
 		}
-		// The old and the new data together may exceed the target's quota, so a first pass over the keys only deletes and shrinks keys.
+		// Free space first: this pass only deletes keys and writes values that have become smaller. Otherwise the old and the new data
+		// together could exceed the target's quota.
 		if err := c.merge(ctx, mergePass{extraKeys: true}); err != nil {
 			return err
 		}
@@ -121,8 +122,8 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 type mergePass struct {
 	// If extraKeys is true, this pass over the keys deletes or counts the keys that exist only in the target store; see handleExtra.
 	extraKeys bool
-	// If sourceKeys is true, the pass copies all keys of the source. Otherwise it copies only the keys that free space in the target:
-	// those that have no lease, and a shorter value in the source than in the target.
+	// sourceKeys makes this pass copy all keys of the source store. If it is false, the pass makes only writes that free space in the
+	// target store. These replace a value with a shorter one, for keys without a lease.
 	sourceKeys bool
 }
 
@@ -201,8 +202,8 @@ func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) er
 	return c.add(ctx, kv.Op{Kind: kv.OpPut, Key: s.Key, Value: s.Value, Lease: lease})
 }
 
-// handleExtra deletes a key that exists only in the target store if [Plan].Delete is set, and
-// otherwise counts it. It skips Concord's reserved keys, unless Plan.Prefix selects only such keys.
+// handleExtra handles a key that exists in the target but not in the source. It deletes the key if the plan requests this, and
+// otherwise only counts it. Concord's reserved keys are skipped, unless the plan's prefix starts with [kv.ReservedPrefix].
 func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
 	reserved := []byte(kv.ReservedPrefix)
 	if bytes.HasPrefix(t.Key, reserved) && !bytes.HasPrefix(c.plan.Prefix, reserved) {

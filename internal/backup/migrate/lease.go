@@ -18,9 +18,8 @@ import (
 // which has also deleted its keys.
 var errLeaseEnded = errors.New("the lease has ended")
 
-// leases is the part of a Copier that copies leases to the target store. Each copy has the ID and
-// the full TTL of the original. The remaining time is not used as the TTL, because every later
-// renewal would then extend the lease by too little.
+// leases copies leases to the target store for a Copier. Each copy gets the ID and the full TTL of the original, not its remaining
+// time. A shorter TTL would be permanent, because each renewal resets a lease to its TTL.
 type leases struct {
 	from Source
 	to   kv.Store
@@ -38,8 +37,8 @@ type leases struct {
 // copied describes a source lease that also exists in the target store. granted is true if the Copier has created it there.
 type copied struct{ granted bool }
 
-// renewal records until when the last renewal keeps a lease alive in the target store. This shows why a lease is missing there: before the
-// deadline, a client must have revoked it; after the deadline, it counts as expired.
+// renewal records when a migrated lease will expire in the target store. The deadline explains why a lease has disappeared there:
+// before the deadline, a client has revoked it; afterwards, it counts as expired.
 type renewal struct {
 	deadline time.Time
 	expired  bool // stays true after a new grant, which does not restore the keys
@@ -161,8 +160,8 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// wasGranted reports whether this Copier has created the lease in the target. If so, an older lease with the same ID may have expired
-// there during the copy. Its keys are then missing, even if an earlier read of the target returned them.
+// wasGranted reports whether this migration has created the lease in the target store. If so, the lease's keys must be written even if
+// an earlier read has found them there. They may since have expired with an older lease that had the same ID.
 func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 type step struct {
 	// source provides the keys of the source store, as they were at the revision that is being copied.
 	source Source
-	// deletes is called with a key that exists only in the target store. It reports whether the Copier's current writes delete that key.
+	// deletes reports whether this step of the copy deletes the given key. It is called for keys that exist only in the target store.
 	deletes func(*kv.KeyValue) bool
 }
 
@@ -22,8 +22,8 @@ func (p *Plan) deletes(k *kv.KeyValue) bool {
 	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !exempt
 }
 
-// leavesKeys reports whether the target will contain a key in the range from key to end after the Copier has completed its current writes
-// (see c.step). The range is one key or a prefix.
+// leavesKeys reports whether the target store will have any key in the given range after the current copy step (c.step). The range must
+// be a single key or a prefix.
 func (c *Copier) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
 	if kv.OverlapsPrefix(key, end, string(c.plan.Prefix)) {
 		first, last := key, end

@@ -19,7 +19,7 @@ type Source interface {
 	Revision() kv.Revision
 	// Count returns the number of keys in a range.
 	Count(ctx context.Context, key, end []byte) (int64, error)
-	// Page returns the first r.Limit keys of a range, at the revision of the source.
+	// Page returns the first r.Limit keys of a range. All calls read at the same revision, [Source.Revision].
 	Page(ctx context.Context, r kv.Range) (kv.RangeResult, error)
 	// Leases returns the current leases, ordered by ID.
 	Leases(ctx context.Context) ([]kv.LeaseResult, error)

@@ -15,26 +15,28 @@ import (
 const (
 	// objectsPerPage is the number of names that one request to S3 returns.
 	objectsPerPage = 1000
-	// idleChecks is the factor by which the time between two checks of the stored backups grows while the cluster has no new log entries.
+	// idleChecks multiplies the interval between checks of the stored backups while the cluster is idle.
 	idleChecks = 3
-	// comparedObjects is the number of recent uploads that diverges compares with the local Raft log, by the checksum of their last
-	// entry. One upload is not sufficient, because two diverged logs can both have a term with the same number, and the first entries
-	// of these terms are equal.
+	// comparedObjects is the number of recent log backups that are checked for divergence from the local Raft log. The check compares
+	// only the checksum of each backup's last entry.
+	//
+	// One backup is not enough. It may end with the first entry of a term, which can be identical even in diverged logs.
 	comparedObjects = 8
 )
 
-// checkState is the state of the leader's periodic checks that the stored backups are sufficient to restore the current state.
+// checkState is the state of a periodic check on the leader. The check verifies that the current data could be restored from the stored
+// backups.
 type checkState struct {
 	last  time.Time
 	sizes map[string]int64 // of the objects that a restore needs, by name
-	// lastFullRequest is the time of the last call of requestFull, and pause is the time by which that call has delayed the requested full
-	// backup. The delay grows, so that a destination that repeatedly loses objects does not cause continuous full backups.
+	// lastFullRequest is when a new full backup was last requested, and pause is the delay before that backup. The delay grows with
+	// repeated requests. Otherwise, a storage that keeps losing files would cause full backups all the time.
 	lastFullRequest time.Time
 	pause           time.Duration
 }
 
-// list lists the objects in the destination when this member has become the leader. It finds the last object from which the uploads of
-// log entries can continue, or requests a full backup if there is no such object.
+// list lets a new leader continue the backups of its predecessor. It lists the stored backups to find the point from which to upload
+// further log entries. If there is no such point, it requests a full backup.
 func (t *term) list(ctx context.Context) error {
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
 	if err != nil {
@@ -73,8 +75,8 @@ func (t *term) list(ctx context.Context) error {
 	return nil
 }
 
-// checkDue reports whether the leader should check the stored backups before its next upload of log entries. The time between checks grows
-// with the number of stored objects, so that the checks cost about two requests per upload on average.
+// checkDue reports whether the leader should check the stored backups before it uploads more log entries. The interval between checks
+// grows with the number of backup files. This keeps the average cost at about two storage requests per upload.
 func (t *term) checkDue() bool {
 	period := t.UploadInterval * time.Duration(1+len(t.checks.sizes)/objectsPerPage)
 	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
@@ -83,8 +85,7 @@ func (t *term) checkDue() bool {
 	return t.complete() && !t.full.running && time.Since(t.checks.last) >= period-t.UploadInterval/2
 }
 
-// check lists the objects in the backup destination. It requests a full backup if they are not sufficient to restore the state of the last
-// upload of log entries.
+// check lists the stored backups, to verify that the last uploaded state can still be restored. If not, it requests a new full backup.
 func (t *term) check(ctx context.Context) error {
 	began := time.Now()
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, t.branch)
@@ -98,8 +99,9 @@ func (t *term) check(ctx context.Context) error {
 	t.checks.last = began
 	s := branches.Get(t.branch)
 	latest := branches.Latest()
-	// A higher branch number means that a copy of this cluster also writes to the destination; see [series.Branches]. While that copy
-	// runs, this cluster keeps its branch number. Otherwise the two clusters would take turns at starting new branches forever.
+	// Each copy of a cluster writes its own numbered sequence of backups, called a branch; see [series.Branches]. A higher number thus
+	// means that another copy uses this destination. Start a new branch only after that copy has stopped. Otherwise, the two copies
+	// would take turns creating branches forever.
 	hasCopy := latest.Branch > t.branch
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
 	if t.diverges(s, now.Index) || copyStopped {
@@ -119,8 +121,8 @@ func (t *term) check(ctx context.Context) error {
 	return nil
 }
 
-// diverges reports whether the backups in s contain entries that differ from the local Raft log. committed is the current commit
-// index. The caller must read it after it has listed s, so that an object with a higher index cannot come from this log.
+// diverges reports whether the backups in s come from a different Raft log than this member's. The second argument is the commit index.
+// Read it after listing the backups, so that no backup of this log can have a higher index.
 func (t *term) diverges(s *series.Series, committed uint64) bool {
 	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
 	return slices.ContainsFunc(recent, func(o series.Object) bool {
@@ -132,9 +134,9 @@ func (t *term) diverges(s *series.Series, committed uint64) bool {
 	})
 }
 
-// defect returns an error if the backup objects in s are not sufficient to restore the state of the last upload of log entries, or if they
-// are not encrypted for the current recipients. Otherwise it records the sizes of the objects, so that the next call can detect a change,
-// and returns nil.
+// defect returns an error if the backups in s cannot restore the cluster up to the last uploaded log entry. It also returns an error if
+// they are encrypted for outdated public keys. On success, it remembers the file sizes, so that the next call can detect a changed
+// file.
 func (t *term) defect(s *series.Series) error {
 	name := t.verified.Name()
 	if !slices.ContainsFunc(s.Fulls, func(o series.Object) bool { return o.Verified && o.Name() == name }) {
@@ -172,8 +174,8 @@ func (t *term) startBranch(branches series.Branches) {
 		"or such a copy has used the destination", t.Store))
 }
 
-// requestFull requests a full backup because the stored backups are not sufficient to restore the current state. It reports the cause in
-// the member's status, and clears the times of the last backup and upload there.
+// requestFull schedules a full backup. Call it if the stored backups cannot restore the current state. The member's status then shows
+// the cause, and no longer shows the times of the last backup and upload.
 func (t *term) requestFull(cause error) {
 	c := &t.checks
 	c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause())

@@ -17,8 +17,8 @@ import (
 // fullState describes the attempts to create a full backup.
 type fullState struct {
 	running bool
-	// failed describes the full backup that the last attempt could not store; it is zero if there is none. The next attempt reuses the
-	// snapshot of this backup, so that a broken backup destination does not cause a new snapshot every time.
+	// failed is the full backup that the last attempt could not store, or zero. The next attempt reuses its snapshot. Otherwise, each
+	// retry to a broken destination would create a new snapshot.
 	failed series.Object
 	pause  time.Duration
 	next   time.Time // no attempt starts earlier
@@ -76,8 +76,9 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 	t.result(ctx, fullBackup, err)
 }
 
-// createFull stores the full backup o and its checksum file. To request a backup of a new snapshot, the caller sets only o.Branch, and
-// leaves o.Full false. After an error, the result is the backup that the next attempt can repeat, or zero if that attempt needs a new
+// createFull uploads a full backup and its checksum file. To back up a new snapshot, set only o.Branch.
+//
+// After an error, pass the returned Object to retry with the same snapshot. If the returned Object is zero, a retry needs a new
 // snapshot.
 func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
 	if !o.Full {

@@ -10,9 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// guardedStore wraps the destination of one version of the backup schedule. It rejects writes and deletions as soon as the member has
-// applied another version, because that version can have other encryption recipients. It also rejects them if the directory lacks the
-// schedule's marker file, which identifies the storage; see markerText.
+// guardedStore wraps a backup destination, and blocks unsafe writes and deletions. They are unsafe after the backup settings have
+// changed, because the encryption keys may be outdated. They are also unsafe if the directory may be the wrong one, because its marker
+// file is missing; see markerText.
 type guardedStore struct {
 	destination.Store
 	host   Host

@@ -28,8 +28,8 @@ type damagedError struct {
 	object series.Object
 }
 
-// revokeChecksum deletes the checksum file of a full backup if the error cause reports that the backup is damaged. Otherwise the
-// backup would still count as verified, and the retention policy could keep it and delete an intact one.
+// revokeChecksum marks a full backup as unverified if the given error reports it as damaged. To do so, it deletes the backup's checksum
+// file. Otherwise the retention policy could keep the damaged backup and delete an intact one.
 func (t *term) revokeChecksum(ctx context.Context, cause error) {
 	damaged, ok := errors.AsType[*damagedError](cause)
 	if !ok || !damaged.object.Full {
@@ -40,8 +40,8 @@ func (t *term) revokeChecksum(ctx context.Context, cause error) {
 	}
 }
 
-// startInspection starts a goroutine that verifies the checksum of the full backup from an earlier leader, if there is one, and then
-// deletes expired objects.
+// startInspection deletes expired backups in a new goroutine. If the current full backup was made by an earlier leader, the goroutine
+// first verifies the checksum of this backup.
 func (t *term) startInspection(ctx context.Context) {
 	t.inspection.running = true
 	t.inspection.next = time.Now().Add(t.inspectAfter())
@@ -54,8 +54,8 @@ func (t *term) startInspection(ctx context.Context) {
 			err = t.compareChecksum(ctx, base)
 			t.revokeChecksum(ctx, err)
 		}
-		// If the full backup of the previous leader is damaged or unreadable, delete nothing, because a restore may still need the older
-		// backups.
+		// Delete expired backups only if the previous leader's full backup is intact. If it is damaged or unreadable, a restore may
+		// still need the older ones.
 		compared := err == nil
 		retention, known := t.retention(ctx)
 		if compared && retention != nil {
@@ -96,8 +96,8 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 	return err
 }
 
-// deleteExpired deletes the expired objects of one branch; see [series.Branches]. It never deletes from other branches, because this
-// cluster may be a copy of another cluster that still needs them.
+// deleteExpired deletes the expired backups of one branch. A new branch begins when a cluster starts from an old copy of its data; see
+// [series.Branches]. Other branches are not touched, because the original cluster may still need them.
 func (t *term) deleteExpired(ctx context.Context, branch int, retention series.Retention) error {
 	branches, err := series.List(ctx, t.Store, t.cluster)
 	if err != nil {

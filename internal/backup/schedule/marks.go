@@ -9,9 +9,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 )
 
-// markList contains the recent marks of a member, sorted by log index. A [series.Mark] records which log index and state hash the
-// cluster had at a certain time. Followers record marks too, so that a new leader knows the times of the entries that its predecessor
-// could not upload.
+// markList maps recent log indexes to their times and state hashes, for backups. It is sorted by index.
+//
+// Followers keep this list too. A new leader may have to back up entries from the previous leader, and then needs their times.
 type markList struct {
 	mu    sync.Mutex
 	marks []series.Mark
@@ -28,8 +28,8 @@ func (l *markList) record(ctx context.Context, member Member) (m series.Mark, er
 	return l.add(m), nil
 }
 
-// maxClockStep is the largest backward jump of the system clock that markList compensates for. After a smaller jump, markList adjusts the
-// times that it records, so that they still increase. After a larger jump, it records the time of the clock unchanged.
+// maxClockStep is the largest backward jump of the system clock that the timestamps of backups compensate for. Up to this size, the
+// timestamps are adjusted so that they keep increasing. After a larger jump, they follow the clock.
 const maxClockStep = time.Minute
 
 // add appends m to the list, unless a concurrent call has already added an element with a higher log index. It returns the last element of
@@ -46,8 +46,8 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 		if m.Index < last.Index {
 			return last
 		}
-		// Keep the times of the marks at least two milliseconds apart. This leaves a free millisecond before each mark, which timeOf can
-		// use as the time of a full backup.
+		// Keep the recorded times at least 2 ms apart. This leaves room for the time of a full backup, which timeOf may place 1 ms
+		// before a recorded time.
 		earliest := last.Time.Add(2 * time.Millisecond)
 		if m.Time.Before(earliest) && earliest.Sub(m.Time) < maxClockStep {
 			m.Time = earliest
@@ -78,9 +78,8 @@ func (l *markList) thin() {
 	l.marks = slices.Delete(kept, 0, max(0, len(kept)-limit))
 }
 
-// extend records that the cluster has been idle until now: it appends a copy of the last [series.Mark] with the time now. applied is the
-// member's applied index. If it differs from the log index of the last mark, the cluster was not idle, and extend adds nothing and returns
-// false.
+// extend records that the cluster's state has not changed up to the given time. It appends a copy of the list's last element, with the
+// new time. It returns false instead if the list is empty, or if log entries were applied after that element.
 func (l *markList) extend(applied uint64, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -93,17 +92,18 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the marks (log indexes with their times; see [series.Mark]) to store in the next upload of log entries. That upload
-// follows the backup object o and ends at the mark last. If the cluster was idle after o, the result includes the mark at the end of the
-// idle period. A restore needs that mark to distinguish an idle period from a period in which no member has recorded the times of the
-// changes.
+// following returns the restore points ([series.Mark]) to store in the next backup file. They start after the previous file o, and end
+// with the given Mark.
+//
+// If the cluster was idle after o, one Mark records when the idle period ended. Without it, a restore could not tell an idle period
+// from missing restore points.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
 	})
 }
 
-// between returns a section of the list. The section starts after the given log index, and ends with the given [series.Mark].
+// between returns the marks after the given log index, up to and including the given last mark. A mark is a log index with its time.
 func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,9 +120,10 @@ func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	return append(marks, last)
 }
 
-// timeOf returns the time to record for a snapshot with the given log index. began is the time at which the snapshot was requested, and
-// last is a [series.Mark] (a log index with its time) that was recorded after the snapshot. All writes in the snapshot happened before the
-// returned time, and all marks with a higher index have a later time.
+// timeOf chooses a timestamp for the snapshot at the given log index. It is later than all writes in the snapshot, and earlier than the
+// recorded time of any higher index.
+//
+// "began" is when the snapshot was requested. "last" is a log position with its time, recorded after the snapshot was taken.
 func (l *markList) timeOf(index uint64, began time.Time, last series.Mark) time.Time {
 	marks := l.between(index, last)
 	if first := marks[0]; first.Index > index && !first.Time.Before(began.Round(0)) {

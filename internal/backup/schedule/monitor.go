@@ -18,8 +18,8 @@ type monitor struct {
 	stored kv.StoredBackupSchedule
 }
 
-// run tests the destination until ctx ends. It runs a complete test, which writes an object, at the start, after the member has
-// reconnected to a leader, after a failed test, and every hour. The tests in between only list the marker files; see markerText.
+// run regularly tests the backup destination until ctx ends. Most tests only list the files that identify the storage; see markerText.
+// Writing is tested at the start, every hour, after a failed test, and after reconnecting to a leader.
 func (m *monitor) run(ctx context.Context, cfg Config) {
 	isDirectory := !destination.IsURL(cfg.Store.String())
 	marker := m.stored.Marker
@@ -64,8 +64,8 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 	}
 }
 
-// attempt tests the backup destination once. If the test takes longer than the duration patience, attempt reports a failure. It still waits
-// for the end of the test, so that blocked calls do not accumulate.
+// attempt tests the backup destination once. The last argument is a timeout, after which attempt publishes a failure. Even then,
+// attempt returns only when the test has ended, so that blocked tests do not accumulate.
 func (m *monitor) attempt(ctx context.Context, p probe, patience time.Duration) (markers []string, err error) {
 	done := make(chan struct{})
 	go func() {

@@ -15,15 +15,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// peers contains the last known backup settings of all members. If the cluster has no stored schedule, each member has its own
-// settings. The leader then uses peers to apply encryption and retention that are at least as strong as those of every other member.
+// peers caches the backup settings of all members. These settings can differ if the cluster has no shared backup schedule. The leader
+// then uses encryption and retention that are at least as strong as those of any member.
 type peers struct {
-	// removed contains the encryption and retention settings of a stored schedule that was removed. The leader respects them as if
-	// they were the settings of another member.
+	// The field "removed" keeps the encryption and retention settings of a deleted backup schedule. The leader still treats these
+	// settings as the minimum for backups.
 	removed kv.BackupSchedule
 	host    Host
 	started time.Time
-	// patience is the expected time from the start of a member until it can report its backup settings.
+	// patience is how long to wait for a starting member to report its backup settings.
 	patience time.Duration
 	// wasEncrypted means that the cluster was restored from encrypted backups.
 	wasEncrypted bool
@@ -111,8 +111,8 @@ func (p *peers) scheduled() (all []kv.BackupSchedule) {
 	return all
 }
 
-// inherited returns a copy of own whose retention is at least as long as that of every member. If own has no encryption recipients,
-// the copy has the recipients of the first member that has some.
+// inherited merges this member's backup settings with those of the other members. The longest retention wins. If this member has no
+// encryption keys, the result uses those of the first member that has any.
 func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	for _, s := range p.scheduled() {
 		if own.Destination == "" {
@@ -154,9 +154,9 @@ func (s *scheduler) retention(ctx context.Context) (_ *series.Retention, known b
 	return retentionOf(new(s.peers.inherited(kv.BackupSchedule{}))), true
 }
 
-// borrowRecipients makes a leader that has no encryption recipients use the recipients of another member. If the existing backups are
-// encrypted and the settings of some members are unknown, it waits for these settings, so that the leader does not continue without
-// encryption. It returns false if ctx ends or the member is no longer the leader.
+// borrowRecipients takes the public keys for backup encryption from another member, if this leader has none. If earlier backups are
+// encrypted, it waits for members whose settings are still unknown. This prevents accidental unencrypted backups. It returns false if
+// ctx ends or the leadership is lost.
 func (t *term) borrowRecipients(ctx context.Context) bool {
 	for t.borrows {
 		t.peers.refresh(ctx)
@@ -190,8 +190,8 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 	return true
 }
 
-// checkPlain returns an error if the newest object in the backup destination is encrypted. unknown lists the members whose backup settings
-// are unknown, for the error message.
+// checkPlain guards against turning off backup encryption by accident. Call it before an unencrypted backup. It returns an error if the
+// newest stored backup is encrypted. The last argument names the members whose backup settings are unknown, for the error message.
 func (t *term) checkPlain(ctx context.Context, unknown []string) error {
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
 	if err == nil && branches.Latest().Newest().Keys != 0 {
@@ -201,8 +201,8 @@ func (t *term) checkPlain(ctx context.Context, unknown []string) error {
 	return err
 }
 
-// recipientsChanged reports whether the leader uses the encryption recipients of another member, and these recipients have changed
-// since borrowRecipients ran.
+// recipientsChanged reports whether the public keys that encrypt backups have changed since borrowRecipients copied them from another
+// member. It returns false if this member has its own keys.
 func (s *scheduler) recipientsChanged() bool {
 	if !s.borrows {
 		return false

@@ -19,8 +19,8 @@ const prepareTimeout = 20 * time.Second
 func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
 	next := old
 	confirmed := c.Confirm || c.Destination != nil
-	// From feature level 4 on, the cluster remembers the interval, the encryption and the retention of a removed schedule. An interval
-	// of 0 therefore means that the schedule was removed at a lower feature level, and that its settings are unknown.
+	// Check whether an earlier backup schedule was removed together with its settings (interval, encryption and retention). This
+	// happens below feature level 4. At higher levels, a removal keeps these settings, so Interval is not 0.
 	removedWithoutTrace := old.Destination == "" && old.Version > 0 && old.Interval == 0
 	switch {
 	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):
@@ -35,8 +35,8 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 			"an earlier schedule was removed below feature level 4, so its encryption and retention are unknown; nothing was changed"),
 			"specify the recipients or no encryption, and all four periods of the retention")
 	case old.Destination == "":
-		// The new schedule replaces the members' own backup settings, so by default its encryption and retention are at least as strong as
-		// theirs.
+		// Until now, each member has used its own backup settings. Derive the defaults of the new schedule from them, so that
+		// encryption and retention do not become weaker.
 		p := &peers{host: r.Host}
 		p.refresh(ctx)
 		next.BackupSchedule = p.inherited(r.Own)
@@ -85,8 +85,8 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	return next, next.Check()
 }
 
-// statesProtection reports whether the schedule change c specifies both the encryption and all retention periods. The resulting schedule
-// then takes neither from the members' own backup settings.
+// statesProtection reports whether c fully specifies the encryption and the retention of backups. If so, the new schedule does not need
+// the members' local settings for them.
 func statesProtection(c *kv.BackupScheduleChange) bool {
 	statesCalendar := c.KeepDaily != nil && c.KeepWeekly != nil && c.KeepMonthly != nil
 	statesAllPeriods := c.KeepAll != nil && statesCalendar
@@ -95,9 +95,9 @@ func statesProtection(c *kv.BackupScheduleChange) bool {
 	return c.Recipients != nil && statesRetention
 }
 
-// wouldEndEncryption reports whether earlier backups are encrypted for other recipients than next has. The check is necessary because
-// a cluster can be restored to a state from before the encryption settings were last changed. Such a cluster would otherwise write new
-// backups without encryption, or encrypt them for former recipients.
+// wouldEndEncryption reports whether the new configuration would drop or change the encryption keys that earlier backups use. This can
+// happen by accident, because a restore also brings back old backup settings. New backups would then be unencrypted, or encrypted with
+// outdated keys.
 func (r *Runner) wouldEndEncryption(ctx context.Context, old kv.StoredBackupSchedule, next *Config) bool {
 	hasOtherKeys := func(store destination.Store) bool {
 		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)

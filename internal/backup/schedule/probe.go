@@ -18,13 +18,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// markerText is the content of a marker file. Members use marker files to check that they share the same storage, because the same
-// path can lead to different storage on different machines. A marker file has a random name. A member that finds no marker file
-// creates one, and then lists the marker files again. Members that share the storage therefore see a common marker file, even if they
-// start at the same time.
+// markerText is the content of a marker file. This file has a random name, and identifies a backup directory. The path alone cannot,
+// because it can lead to different storage on each machine.
+//
+// A member that finds no marker file creates one, and then lists the directory again. Members that start at the same time thus still
+// find a common file.
 const markerText = "The members of a Concord cluster recognize this storage by the name of this file. Do not delete it.\n"
 
-// maxMarkers limits the number of marker files that a member lists in its test result. Each member creates at most one marker file.
+// maxMarkers limits how many marker files a member reports after it has tested the backup storage. Members compare these files to see
+// whether they share the storage. Each member creates at most one.
 const maxMarkers = 32
 
 // probeGrace is how long a member that stops waits for a test of the backup destination to finish its writes.
@@ -39,15 +41,17 @@ type probe struct {
 	// object is the name of the temporary object that the test writes to the backup destination. Tests that can run at the same time use
 	// different names.
 	object string
-	// marker is the name of the marker file that the destination must contain. If it is empty, no particular file is required.
+	// marker is the name of a file that must exist in the backup destination, or "" for none. The file shows that the members share the
+	// same storage; see markerText.
 	marker string
-	// If onlyMarkers is true, the test of the backup destination checks only the marker files (see markerText), and writes no test object.
+	// onlyMarkers skips the test write to the backup destination. The test then checks only the files that identify the storage; see
+	// markerText.
 	onlyMarkers bool
 	// mayDelete is false if the backup schedule never deletes backups. The test of the backup destination then accepts credentials that
 	// cannot delete objects.
 	mayDelete bool
-	// If renew is true, the test of the backup destination rewrites the marker file (see markerText), so that an external cleanup job that
-	// deletes old files does not delete it.
+	// If renew is true, the test of the backup destination rewrites the marker file that identifies this destination; see markerText.
+	// Otherwise, an external cleanup job could delete the file because of its age.
 	renew bool
 }
 
@@ -59,8 +63,11 @@ func (r *Runner) probe(cfg *Config, marker, purpose string) probe {
 	}
 }
 
-// run tests the destination, and returns the sorted names of its marker files. The test runs on another goroutine, so that run can
-// return when ctx ends even if a call to an unresponsive file server blocks forever.
+// run tests the backup destination. It returns the sorted names of the marker files there, which show whether members share the same
+// storage.
+//
+// A call to a hung file server can block forever. The test therefore uses its own goroutine, so that this method can return when ctx
+// ends.
 func (p probe) run(ctx context.Context) ([]string, error) {
 	type result struct {
 		markers []string

@@ -65,25 +65,29 @@ func (r *Runner) Run(ctx context.Context) {
 			case <-changed:
 			}
 		}
-		// If ctx has ended, the cancellation may not have reached the child context work yet. Cancel work with the cause of ctx in
-		// that case, so that a stop of the member is not mistaken for a change of the schedule.
+		// Stop the backup tasks, and tell them why: either the member stops (ctx has ended), or the schedule was replaced. Check ctx
+		// explicitly, because its cancellation may not have reached the tasks' context yet.
 		cancel(cmp.Or(context.Cause(ctx), errReplaced))
 		group.Wait()
 	}
 }
 
-// serverMarker is stored as the marker of a schedule whose bucket is not at AWS. It prevents a member without an S3 endpoint
-// from sending backups to the bucket with that name at AWS, which can belong to anybody. The name of a real marker file has
-// no dot, so the two cannot be confused.
+// serverMarker says that a schedule's backup bucket is on an S3 server other than AWS. A member without a configured S3 endpoint must
+// then upload nothing. It would upload to AWS, where a stranger may own that bucket name.
+//
+// The value is stored in the field that normally names the storage's marker file. Such file names contain no dot, so there is no
+// ambiguity.
 const serverMarker = "other.server"
 
-// takeServerMarker removes serverMarker from s.Marker, and reports whether it was there.
+// takeServerMarker removes the prefix serverMarker from s.Marker, and reports whether the prefix was present. The prefix means that the
+// backups are on an S3 server outside AWS.
 func takeServerMarker(s *kv.StoredBackupSchedule) (found bool) {
 	s.Marker, found = strings.CutPrefix(s.Marker, serverMarker)
 	return found
 }
 
-// takeEncryptedMarker removes [machine.EncryptedMarker] from s.Marker, and reports whether it was there.
+// takeEncryptedMarker reports whether s.Marker has the suffix [machine.EncryptedMarker], and removes it. The suffix means that the
+// schedule was restored from an encrypted backup, but lacks the public keys for the encryption.
 func takeEncryptedMarker(s *kv.StoredBackupSchedule) (found bool) {
 	s.Marker, found = strings.CutSuffix(s.Marker, machine.EncryptedMarker)
 	return found
@@ -138,9 +142,11 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	group.Wait()
 }
 
-// config converts a backup schedule to a Config. otherServer is true if the schedule's bucket is on an S3 server other than AWS; it is then
-// an error if the member's settings lead to AWS. The intervals in the result are set even after an error. Errors do not quote the
-// recipients, because a user may have entered a private key by mistake.
+// config converts a backup schedule to a Config. The intervals in the result are valid even after an error.
+//
+// Set otherServer if the S3 bucket is hosted outside AWS. This member must then have a custom S3 endpoint.
+//
+// Error messages never quote s.Recipients, because a user may have entered a private key instead of a public key.
 func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err error) {
 	cfg = Config{
 		Interval: s.Interval, Retention: retentionOf(s), Logger: r.Logger,

@@ -1,9 +1,8 @@
-// Package schedule creates the scheduled backups of a cluster. The leader stores full backups, uploads the log
-// entries between them, and deletes expired objects.
+// Package schedule creates the scheduled backups of a cluster. The leader stores full backups, uploads the log entries between them,
+// and deletes expired objects.
 //
-// The package only reads the snapshots and the log that the member has anyway. It has no queue and retains no
-// files, so a slow destination cannot delay the member. If the log no longer has the next entry, a new full
-// backup starts a new period.
+// A slow destination cannot delay the member. The package only reads existing snapshots and log files; it neither queues data nor holds
+// files back. If a log entry is deleted before its upload, the leader makes a new full backup.
 package schedule
 
 import (
@@ -25,7 +24,7 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Member is a running member. All methods are safe for concurrent use.
+// Member is what the backup scheduler needs from a running member. All methods are safe for concurrent use.
 type Member interface {
 	// Snapshot returns a snapshot that includes at least all entries that were applied before the
 	// call.
@@ -82,8 +81,8 @@ func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
 // idleInterval is the time between two uploads to the backup destination while the cluster has no new log entries: 5 minutes.
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
 
-// maxSilence is the time without a new object after which a copy of the cluster counts as stopped: 10 minutes; see
-// [series.MaxSilence].
+// maxSilence applies if a copy of this cluster writes to the same backup destination. The copy counts as stopped if it has uploaded
+// nothing for this long. The default is 10 minutes; see [series.MaxSilence].
 func (c *Config) maxSilence() time.Duration {
 	return c.UploadInterval * (series.MaxSilence / defaultUploadInterval)
 }
@@ -91,8 +90,8 @@ func (c *Config) maxSilence() time.Duration {
 // snapshotAge is the maximum age of a snapshot that is reused to retry a failed full backup: 10 minutes.
 func (c *Config) snapshotAge() time.Duration { return c.UploadInterval * 60 }
 
-// inspectAfter is the time between two deletions of expired objects (see inspectionState), and between two tests that write to the
-// destination: 1 hour.
+// inspectAfter returns the interval of two maintenance tasks: deleting expired backups, and testing that the backup destination is
+// writable. By default, it is one hour.
 func (c *Config) inspectAfter() time.Duration { return c.UploadInterval * 360 }
 
 const (
@@ -109,8 +108,8 @@ const (
 // scheduler creates the backups for one version of the backup schedule, in all Raft terms in which the member is the leader.
 type scheduler struct {
 	Config
-	// borrows is true if the member has no encryption recipients of its own. At the start of each Raft term, borrowRecipients then sets the
-	// fields Recipients and keys from the backup settings of the other members.
+	// borrows is true if this member has no public keys of its own for encrypting backups. It then copies the keys of other members at
+	// the start of each Raft term; see borrowRecipients.
 	borrows bool
 	keys    uint32 // the fingerprint of the recipients
 	member  Member
@@ -164,8 +163,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// An unchanged applied index proves that the cluster was idle only if this member has been running and connected to a leader all
-		// the time. If the process was suspended for some time or knows no leader, it must ask a quorum instead.
+		// If the applied index is unchanged, there were normally no new writes, and no linearizable read is needed. This shortcut is
+		// unsafe if the process was suspended or has no leader: it may have missed writes.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
 			extended := s.marks.extend(applied, now)
@@ -181,7 +180,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	}
 }
 
-// mark records and returns a [series.Mark] for the current state, which includes all acknowledged writes. It needs a quorum.
+// mark records the current state as a restore point ([series.Mark]), and returns it. The state includes all acknowledged writes, so
+// mark needs a quorum.
 func (s *scheduler) mark(ctx context.Context) (series.Mark, error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()

@@ -19,13 +19,15 @@ const (
 	// A full backup starts early if the log entries that were uploaded since the last full backup are larger than both minLogBytes and
 	// that backup. This limits the number of entries that a restore must replay.
 	minLogBytes = 64 << 20
-	// maxResults is the capacity of term.results. A full backup sends two results, and an inspection sends one.
+	// maxResults is the capacity of the channel term.results. A full backup sends two results. The task that verifies and deletes old
+	// backups sends one.
 	maxResults = 3
 )
 
-// term contains the state of the backups while this member is the leader in one Raft term. Full backups and inspections (see
-// inspectionState) run on their own goroutines, so that the uploads of log entries can continue. These goroutines do not change the
-// fields directly. They send functions to the channel results, and the goroutine that runs [scheduler.lead] calls these functions.
+// term is the state of the leader's backups during one Raft term. Only the goroutine of [scheduler.lead] may change its fields.
+//
+// Full backups and inspections (see inspectionState) run on other goroutines, so that log uploads can continue. To change a field, they
+// send a function to the channel term.results.
 type term struct {
 	// Set by lead, then read only.
 	*scheduler
@@ -48,11 +50,11 @@ type term struct {
 	inspection inspectionState
 }
 
-// complete reports whether the stored backups are sufficient to restore the state of the last upload of log entries.
+// complete reports whether the stored backups can restore the cluster up to the last uploaded log entry.
 func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.needed }
 
-// publish sets the times of the last verified backup and of the last upload in the member's status. It reports a time only if the stored
-// backups are sufficient to restore the state of that time.
+// publish updates the member's status with the times of the last verified backup and the last log upload. It reports a time only if the
+// backups can restore the data of that time.
 func (t *term) publish() {
 	s := &t.report.stats
 	switch {
@@ -74,16 +76,16 @@ func (t *term) leads() bool {
 	return number == t.number
 }
 
-// receive runs the functions that wait in the channel t.results. With these functions, the background goroutines (full backup and
-// inspection) store their results in t.
+// receive collects the results of background work, such as a full backup. Each result arrives on t.results as a function that updates
+// t.
 func (t *term) receive() {
 	for len(t.results) > 0 {
 		(<-t.results)()
 	}
 }
 
-// result records the success or failure of a backup task in the member's status. It ignores an error that may only be due to the end of
-// this member's leadership or to a new backup schedule.
+// result records the outcome of a backup task in the member's status. It ignores the error of a task that may just have been
+// interrupted, by a leader change or a new backup schedule.
 func (t *term) result(ctx context.Context, task task, err error) {
 	if err == nil || !t.interrupted(ctx, err) {
 		t.report.result(task, err)
@@ -100,16 +102,16 @@ func (t *term) interrupted(ctx context.Context, err error) bool {
 func (t *term) step(ctx context.Context) {
 	t.receive()
 	fullWasDue := t.listed && t.fullDue()
-	// Upload at once if a snapshot could remove log entries that are not uploaded yet, because the backups would then have a gap. Each
-	// new snapshot removes the entries before the previous snapshot from the Raft log, and a full backup takes a new snapshot.
+	// Upload log entries before the Raft log discards them, or the backups would have a gap. The next snapshot will discard all entries
+	// up to the current snapshot. Entries are also at risk if a full backup is due, because it takes a snapshot.
 	_, snapshot := t.member.Indexes()
 	entriesAtRisk := snapshot > t.uploaded.Last || fullWasDue
 	urgent := entriesAtRisk && t.linked && !t.report.fails(uploading)
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// A full backup that became due during the upload above waits for the next call of [term.step], which first uploads the newer log
-	// entries. It does not wait if the stored backups are not sufficient to restore the uploaded state.
+	// Log entries should be uploaded before a full backup starts. So start a full backup only if it was already due before the upload
+	// above. Do not wait, however, if the existing backups are not enough for a restore up to the last uploaded entry.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)
@@ -161,8 +163,8 @@ func (t *term) entrySum(index uint64) uint32 {
 	return series.EntrySum(&entries[0])
 }
 
-// uploadLog uploads the entries that were applied since the last upload. An idle cluster uploads an object without entries once per
-// idleInterval. That object shows that the backup destination works, and that no newer entries are missing from it.
+// uploadLog backs up the log entries that were applied since the last upload. If there are none, it still makes an empty upload once
+// per idleInterval. The empty upload proves that the backup storage works, and that the backup is up to date.
 func (t *term) uploadLog(ctx context.Context) error {
 	applied, _ := t.member.Indexes()
 	if applied == t.uploaded.Last && time.Since(t.uploaded.To).Abs() < t.idleInterval() && !t.report.fails(uploading) {

@@ -8,17 +8,18 @@ import (
 	"time"
 )
 
-// Branches contains the series of one cluster, in the order of their branches.
+// Branches contains the backups of one cluster, with one [Series] per branch, in branch order.
 //
-// A cluster that starts with an old copy of its data keeps its ID, but uses log indexes again for other
-// entries. Its leader then starts the next branch, so that the objects of two logs are never combined.
+// A branch is one version of the Raft log. A cluster that restarts from an old copy of its data keeps its ID, but writes new entries at
+// old indexes. Its leader then starts a new branch, so that backups of the two logs are never mixed.
 type Branches []*Series
 
 func (b Branches) search(branch int) (int, bool) {
 	return slices.BinarySearchFunc(b, branch, func(s *Series, branch int) int { return cmp.Compare(s.Branch, branch) })
 }
 
-// Get returns the backups that have the given branch number; see [Branches]. If there are none, it returns an empty [Series].
+// Get returns the backups of one branch, which is one version of the Raft log; see [Branches]. If there are none, it returns an empty
+// [Series].
 func (b Branches) Get(branch int) *Series {
 	if i, found := b.search(branch); found {
 		return b[i]
@@ -26,7 +27,8 @@ func (b Branches) Get(branch int) *Series {
 	return &Series{Branch: branch}
 }
 
-// Latest returns the non-empty [Series] of backups with the highest branch number, or an empty Series if there is none.
+// Latest returns the backups of the newest version of the Raft log; see [Branches]. It skips versions without backups. If there are no
+// backups at all, it returns an empty [Series].
 func (b Branches) Latest() *Series {
 	for _, s := range slices.Backward(b) {
 		if !s.Empty() {
@@ -40,12 +42,12 @@ func (b Branches) Latest() *Series {
 // of one copy; see [Branches].
 var ErrConcurrent = errors.New("two copies of the cluster have stored backups at the same time")
 
-// MaxSilence is used to decide whether a copy of a cluster still runs; see [Branches]. The copy is assumed to have stopped if its newest
-// backup object is older than MaxSilence.
+// MaxSilence is the time without a new backup file after which a cluster is assumed to have stopped. It is used to find out whether a
+// clone of a cluster still runs; see [Branches].
 const MaxSilence = 10 * time.Minute
 
-// At returns the [Series] to which the cluster wrote its backups at the given time, or the latest Series if at is zero. b must not contain
-// an empty Series.
+// At returns the set of backups ([Series]) that the cluster was adding to at the given time. The zero time selects the latest set. No
+// set in b may be empty.
 func (b Branches) At(at time.Time) (*Series, error) {
 	i := len(b) - 1
 	for i > 0 && !at.IsZero() && b[i].start().After(at) {
@@ -68,13 +70,13 @@ func (b Branches) At(at time.Time) (*Series, error) {
 	return s, nil
 }
 
-// overlaps reports whether the backups in s began before the backups in earlier had ended. If so, two copies of the cluster ran at the same
-// time.
+// overlaps reports whether the first backup in s is older than the last backup in the given Series. If so, two copies of the cluster
+// ran at the same time.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since starts at the given [Series], and divides it and all Series with a higher branch number into two groups. The first result contains
-// the given Series and its successors: each began after the previous one had ended. The second result contains the backups of cluster
-// copies that ran in parallel: each began while a Series of the first group still received backups.
+// Since splits the given branch and all later ones into two lists. The first list has the given branch and its successors, which ran
+// one after the other. The second list has the branches that overlap the first list in time. They come from copies of the cluster that
+// ran in parallel.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {
@@ -103,8 +105,9 @@ func (s *Series) start() time.Time {
 	return s.Fulls[0].From
 }
 
-// Follows reports whether the backups in b began when the backups in earlier had ended, as they do if the cluster of b was restored to
-// replace the other cluster. The result is false for a copy that ran at the same time as the original.
+// Follows reports whether the cluster of b is a successor of another cluster, for example after a restore. It decides by time: the
+// backups in b must start after the other cluster's backups end. An overlap below MaxSilence is allowed. A longer one means that both
+// clusters ran side by side.
 func (b Branches) Follows(earlier Branches) bool {
 	began := b[0].start()
 	earlierEnd := earlier.Latest().Newest().To

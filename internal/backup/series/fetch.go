@@ -74,7 +74,8 @@ const (
 	prefetchBytes   = 1 << 20
 )
 
-// prefetch returns the objects in order, each with a function that opens it.
+// prefetch yields the given backup files in order, each with a function that opens it. It downloads the next few files in the
+// background.
 func (r *Reader) prefetch(ctx context.Context, objects []Object) iter.Seq2[Object, opener] {
 	return func(yield func(Object, opener) bool) {
 		var group sync.WaitGroup
@@ -96,8 +97,8 @@ func (r *Reader) prefetch(ctx context.Context, objects []Object) iter.Seq2[Objec
 	}
 }
 
-// download reads a small object into memory, and returns a function that opens this copy. If the object is large or the read fails,
-// the returned function reads from the destination instead.
+// download prefetches a small backup object into memory. It returns a function that opens the object. If the object is large or the
+// prefetch has failed, that function reads from the backup storage instead.
 func (r *Reader) download(ctx context.Context, o Object) opener {
 	open := r.opener(ctx, o)
 	if o.Size > prefetchBytes {

@@ -40,8 +40,8 @@ var (
 	errVersion = errors.New("a newer version of Concord wrote it; use that version")
 )
 
-// Mark identifies a state of the cluster that can be restored, by its log index and its state hash. The state contains no write that
-// started after Time.
+// Mark is a point in the backups to which the cluster can be restored. It has a log index, and the state hash at that index. Writes
+// that started after Mark.Time are not part of this state.
 type Mark struct {
 	Index, Hash uint64
 	Time        time.Time
@@ -54,8 +54,8 @@ func EntrySum(e *wal.Entry) uint32 {
 	return crc32.Update(uint32(position^position>>32), castagnoli, e.Data)
 }
 
-// WriteLog writes the log entries o.First to o.Last to w, after a header that contains the argument marks (log indexes with their times).
-// It obtains the entries from the function read, which must return one or more consecutive entries from index lo up to at most hi-1.
+// WriteLog writes a backup of the log entries o.First to o.Last to w. The given marks, which map log indexes to times, go into the
+// header. The callback read must return at least one entry: consecutive entries that start at lo and end before hi.
 func WriteLog(w io.Writer, o Object, marks []Mark, read func(lo, hi uint64) ([]wal.Entry, error)) error {
 	b := le.AppendUint32([]byte(logMagic), logVersion)
 	b = le.AppendUint64(b, uint64(o.Cluster))
@@ -170,8 +170,8 @@ func (r *logReader) entry() (e wal.Entry, err error) {
 	return e, nil
 }
 
-// end reads the upload to its end, so that the checksums of the compression and the encryption are verified. It returns an error if
-// more data follows the last entry.
+// end reads the backup file to its end, which makes the decryption and the decompression verify their checksums. It returns an error if
+// any data follows the last log entry.
 func (r *logReader) end() error {
 	switch _, err := r.in.ReadByte(); err {
 	case io.EOF:

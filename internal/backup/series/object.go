@@ -35,7 +35,7 @@ type Object struct {
 	// First is then Last+1. For a full backup, only Last is set.
 	First, Last uint64
 	Term        uint64
-	// From and To are the times of the first and the last state that can be restored from the object, in whole milliseconds.
+	// From and To limit the period to which this backup file can restore the cluster. Both are in whole milliseconds.
 	From, To time.Time
 	Sum      uint32
 	// Keys is the fingerprint of the public keys for which the object is encrypted, or 0 if the object is not encrypted.
@@ -159,9 +159,8 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but omits old uploads of log entries. It finds the newest verified full backup with the given branch number
-// (see [Branches]), and omits the uploads before that backup. If the given number is higher than all existing ones, it uses the highest
-// existing number instead.
+// ListRecent is like [List], but skips old backups of the Raft log. The listed log starts at the newest verified full backup in the
+// given branch (sequence of backups; see [Branches]). If the branch number is too high, the latest branch is used.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {

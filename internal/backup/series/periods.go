@@ -9,8 +9,8 @@ import (
 // chain finds the uploads that continue a state.
 type chain struct {
 	logs []Object
-	// minFirst[i] is the lowest First in logs[i:]. It does not decrease, so a binary search finds the last
-	// upload that starts at or before an index.
+	// minFirst[i] is the lowest log index in the uploads logs[i:]. The slice is therefore sorted. A binary search in it finds the last
+	// upload that starts at or before a given index.
 	minFirst []uint64
 }
 
@@ -35,8 +35,8 @@ func (c chain) next(from Object) (Object, bool) {
 	return c.logs[i], true
 }
 
-// follow returns the uploads of log entries that continue the log, without a gap, after the given backup object. It stops at the first
-// upload that contains the given log index, or a later one.
+// follow returns the consecutive log uploads that are needed to get from the given backup object to the log index "last". It stops
+// early at a gap.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
 	for from.Last < last {
 		next, ok := c.next(from)
@@ -57,8 +57,8 @@ func (s *Series) Chain(base Object) []Object {
 	return append([]Object{base}, s.chain().follow(base, noLimit)...)
 }
 
-// End follows the uploads of log entries that continue the backup object base without a gap; see [Series.Chain]. It returns the last of
-// them, or base if there is none, and their total size.
+// End returns the last log backup that follows the given base backup without a gap; see [Series.Chain]. It also returns the total size
+// of the log backups up to that one. If no log backup follows, it returns the base backup.
 func (s *Series) End(base Object) (end Object, size int64) {
 	end = base
 	for _, upload := range s.chain().follow(base, noLimit) {
@@ -80,8 +80,9 @@ type Period struct {
 	end Object // the last object
 }
 
-// Periods returns the spans of time that can be restored (see [Period]), in the order of the Raft log. It also returns the uploads that
-// follow a gap in the log entries, and therefore belong to no period. It uses only the names of the objects.
+// Periods returns the time spans within which the cluster can be restored, in log order; see [Period]. The second result lists the
+// uploaded log files that belong to no period, because earlier entries are missing. Periods reads only the names of the backup files,
+// not their content.
 func (s *Series) Periods() (periods []Period, afterGap []Object) {
 	c := s.chain()
 	var starts []uint64 // the log index at which each period starts

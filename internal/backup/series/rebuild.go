@@ -28,22 +28,23 @@ type Reader struct {
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
-	// UnknownUntil is normally zero. If it is set, the backups do not record when the changes between Time and UnknownUntil happened,
-	// so the state can lack changes that were made before the requested time.
+	// UnknownUntil is normally zero. If it is set, the backups do not show when each change between Time and UnknownUntil happened. The
+	// rebuilt state may then lack some changes from before the requested time.
 	UnknownUntil time.Time
 	// Ambiguous is true if the clock of a member was wrong, with the result that more than one state matches the requested time.
 	Ambiguous bool
-	// Skipped contains the errors of newer full backups that could not be loaded. An older backup and its uploads were used instead.
+	// Skipped contains an error for each newer full backup that could not be loaded. The state was instead rebuilt from an older backup
+	// and the log entries after it.
 	Skipped []error
-	// Locked is the number of older full backups that [Reader.Verify] has skipped, because Reader.Keys cannot decrypt them or the log
-	// entries that follow them.
+	// Locked is the number of older full backups that [Reader.Verify] has skipped. A backup is skipped if Reader.Keys cannot decrypt
+	// it, or cannot decrypt the log entries after it.
 	Locked int
 }
 
 // LimitError means that a state cannot be restored.
 type LimitError struct {
 	Cause error
-	// Last is the latest point in time that can be restored and is not after the requested time. It is zero if there is none.
+	// Last is the nearest restorable time at or before the requested time. It is zero if there is none.
 	Last time.Time
 	// First is the earliest point in time that can be restored. It is set only if Last is zero.
 	First time.Time
@@ -87,8 +88,8 @@ func (r *Reader) tooEarly(cause string) error {
 
 var errMisplaced = errors.New("its content belongs to another name")
 
-// tolerance applies if the backups have a gap. The time to restore may be this much later than the last restorable time before the gap, so
-// that users can round that time up to a whole second.
+// tolerance applies when a user asks to restore a point in time that falls into a gap in the backups. The request is still accepted if
+// that point is at most this long after the gap's start. Users can thus round up to a whole second.
 const tolerance = time.Second
 
 // Rebuild returns the last state at or before the time at, or the newest state if at is zero. While it applies log entries, it
@@ -104,8 +105,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// Skip a full backup that may contain changes from after the requested time. That is the case if it was taken after that time, and
-		// includes at least the first log entry of target.
+		// Skip a full backup that may contain changes from after the requested time. A backup taken after that time is safe only if it
+		// ends before the log index target.First.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -153,8 +154,8 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// Older backups may be encrypted for a key that is available. Therefore, try again without the objects that are encrypted for the
-		// same keys as the newest full backup.
+		// The cause may be a missing decryption key, and older backups may use another one. Try again without the backups that are
+		// encrypted with the same keys as the newest full backup.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -172,9 +173,11 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the [Mark] (log index, state hash and time) at which the replay of the log must end. It searches the backup object in
-// the argument target. For a full backup, the returned hash is 0. If the backups do not show the state at the requested time, findStop
-// returns an error, and also the Mark up to which a replay can still be tried.
+// findStop returns the log position up to which a restore must replay entries to reach the given time. It searches the backup file that
+// "target" names. For a full backup, the position has no state hash (0).
+//
+// If the backups do not cover that time, findStop returns an error together with a position. The caller can still try to replay up to
+// there.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
 	if !target.Full {
@@ -190,8 +193,8 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	// The requested time is after the last state in the backup object target. That state is the right result only if a later upload
-	// continues the log without a gap. Otherwise, changes before the requested time could be missing.
+	// The requested time is after the end of this backup object. Check that a later upload continues the log without a gap. A gap could
+	// hide changes from before the requested time.
 	logs := r.Series.chain().follow(target.Object, target.Last+1)
 	if len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
@@ -210,19 +213,21 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 	return marks, err
 }
 
-// maxMarkAge is the longest normal time from a [Mark] (a log index with its time) to the next change of the state. It is short because a
-// member records a Mark every second, and also at the end of an idle period.
+// maxMarkAge is the tolerance of a point-in-time restore. A restore point ([Mark]) counts as exact if it is at most this much older
+// than the requested time. A small value suffices, because members record a Mark every second, and at the end of an idle period.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil returns the value for [Rebuilt].UnknownUntil. stop is the [Mark] of the rebuilt state, and at is the requested time. If stop
-// is much older than at, there are two possible causes: the cluster was idle, or the member that uploaded the next changes was stopped or
-// disconnected when they happened. In the second case, these changes can be older than at, and the result is the time of the next Mark.
+// unknownUntil checks whether a point-in-time restore may lack changes from before the requested time. If so, it returns the time of
+// the next restore point, and otherwise zero.
+//
+// The restored [Mark] can be much older than the requested time. This is fine if the cluster was idle. But if the member that makes the
+// backups was stopped or disconnected, it has dated some changes too late.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
 	}
-	// next becomes the recorded state with the earliest time after at. That is not always the next state in log order, because the
-	// clock of a member can have been ahead.
+	// Find the earliest backed-up state after the requested time. Compare times instead of relying on the log order, because a member's
+	// clock may have been ahead.
 	var next moment
 	for _, m := range r.timeline(ctx, r.Series.Chain(target), at) {
 		if m.index < stop.Index || !m.time.After(at) {
@@ -266,8 +271,8 @@ func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 	})
 }
 
-// advance replays backed-up log entries on the state b, from the full backup base up to the log index stop.Index. It compares the state
-// hash at each [Mark]. Afterwards, even after an error, b.Time is the time of the last Mark whose hash has matched.
+// advance replays log entries into b, up to stop.Index. It uses the entries that were uploaded after the given full backup. It compares
+// b with each state hash that was saved with these entries. b.Time becomes the time of the last matching hash, even after an error.
 func (r *Reader) advance(ctx context.Context, b *Rebuilt, base Object, stop Mark) error {
 	if err := r.replay(ctx, b, r.Series.chain().follow(base, stop.Index), stop.Index); err != nil {
 		return err
@@ -318,8 +323,8 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	// Only [Reader.Verify] checks the bytes after the last entry. A restore skips this check, because it needs only the entries, and
-	// because it must succeed for a time that a [LimitError] has reported as restorable.
+	// A restore now has all entries that it needs, so skip the rest of the file. Damage there must not fail the restore: an earlier
+	// [LimitError] may have told the user that these entries can be restored. Only [Reader.Verify] reads to the end.
 	if last < noLimit {
 		return nil
 	}

@@ -7,17 +7,18 @@ import (
 
 // Retention selects the backups that a cluster keeps in the backup destination.
 type Retention struct {
-	// All is how long all backups and uploads of log entries are kept, so that the cluster can be restored to any point in that time.
+	// All is the period for which every full backup and every uploaded log entry is kept. The cluster can be restored to any moment in
+	// this period.
 	All time.Duration
-	// Daily, Weekly and Monthly are the numbers of days, ISO weeks and months whose last verified backup is kept. Days, weeks and
-	// months are in UTC, and those without a backup do not count.
+	// Daily, Weekly and Monthly keep one backup per day, ISO week and month, in UTC. For example, Daily = 7 keeps the last verified
+	// backup of each of the last 7 days. Periods without a backup are not counted.
 	Daily, Weekly, Monthly int
 }
 
-// Expired returns the names of the objects that r does not keep, in an order that is safe if the deletion is
-// interrupted. interval is the time between two full backups, and term is the term of the leader.
+// Expired returns the names of the backup objects to delete under the retention policy r. Delete them in the returned order, so that an
+// interruption is safe. The other arguments are the time between full backups and the leader's Raft term.
 //
-// The result does not depend on the current time. Therefore, nothing expires while backups fail.
+// The result does not depend on the current time, so nothing expires while backups fail.
 func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (names []string) {
 	for _, l := range s.leftovers {
 		if l.term < term {
@@ -50,10 +51,11 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 	return names
 }
 
-// oldestBase returns the oldest full backup that is needed to restore any point in time within the retention period. That period ends at
-// the newest backup, and its length is the argument all. The list verified must be sorted, newest first. The time between two backups
-// counts as at most 2*interval. Otherwise, one outage or jump of the clock could fill the whole period, and all older backups would be
-// deleted.
+// oldestBase returns the oldest full backup that point-in-time restores need. The backups must be sorted, newest first. The argument
+// "all" says how far restores must reach back from the newest backup.
+//
+// The time between two backups counts as at most twice the backup interval. Otherwise, one outage or clock jump could make all older
+// backups expire.
 func oldestBase(verified []Object, all, interval time.Duration) Object {
 	i := 0
 	for ; all > 0 && i+1 < len(verified); i++ {

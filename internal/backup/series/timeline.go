@@ -11,18 +11,17 @@ import (
 // state, and can be wrong.
 type moment struct {
 	Object
-	// index is the log index of the state. If the object's content was not read, index is Object.Last, which is known from the
-	// object's name.
+	// index is the log index of this restore point. If the backup file was not downloaded, it is the file's last index, taken from the
+	// file name.
 	index uint64
 	time  time.Time
-	// ambiguous is set only in the result of [Reader.target]. It is true if a state elsewhere in the log also matches the requested
-	// time, because a clock was wrong.
+	// ambiguous is true if the requested time matches more than one position in the log, because a clock was wrong. Only
+	// [Reader.target] sets it.
 	ambiguous bool
 }
 
-// timeline returns the states that can be restored from the given backup objects, with their times, in log order. It takes most of them
-// from the object names. It downloads an object's exact times (see [Mark]) only if the requested time (the argument at) may lie inside that
-// object.
+// timeline lists the restore points in the given backup files, in log order. For most files, it uses only the time range in the file
+// name. If a file may cover the requested time, timeline downloads its exact restore points; see [Mark].
 func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (moments []moment) {
 	for _, o := range objects {
 		spans := !o.From.After(at) && o.To.After(at)
@@ -50,11 +49,11 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 // clock was wrong.
 const maxClockSkew = time.Minute
 
-// withoutClocksAhead returns the given restorable states without those that were recorded while a member's clock was ahead. It omits the
-// states between a forward jump of the recorded time and a later backward jump of at most the same size.
+// withoutClocksAhead removes the restore points whose timestamps come from a clock that was ahead. It detects them by a forward jump in
+// time, followed by a backward jump of at most the same size. For example, from 10:00, 15:00, 15:01, 10:02 it removes 15:00 and 15:01.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// rising contains the indexes of the elements of kept whose times increase. It omits the states that were recorded while a clock was
-	// behind, so that the later correction of that clock does not look like a forward jump.
+	// "rising" holds the indexes of the kept restore points whose timestamps increase. It omits points from a clock that was behind.
+	// Otherwise, the later correction of that clock would be mistaken for a jump into the future.
 	var rising []int
 	for _, m := range moments {
 		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
@@ -94,9 +93,11 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier detects a wrong clock. It reports whether a state precedes target in the log, although its time is clearly after the
-// requested time (the argument at). It ignores times after that of the last state in the log. Otherwise, a clock that was once a year ahead
-// would cause warnings for a year.
+// passedEarlier detects that the clock was set back while backups were made. It reports whether a restore point before target has a
+// timestamp well after the requested time.
+//
+// It ignores timestamps that exceed the one of the last restore point. Otherwise, a clock that was once a year ahead would cause
+// warnings for a year.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
@@ -104,11 +105,11 @@ func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	})
 }
 
-// lastPass returns the last restorable state, in log order, that was current at the time at: its own time is not after at, and the time of
-// the next state is after at or has jumped backward.
+// lastPass returns the restore point that was current at the given time. If a clock has jumped backward, that time occurs more than
+// once in the log. The last occurrence is used.
 //
-// It ignores a state after which a clock that was behind has jumped forward. Such a state only seems to be older than at, and contains
-// later writes.
+// An occurrence does not count if a clock that was behind only jumped forward over the given time. That restore point contains writes
+// that really happened later.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
@@ -131,9 +132,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	return target, ok
 }
 
-// hasRival reports whether the requested time (the argument at) is ambiguous because a clock has jumped backward. This is the case if
-// target is on one side of the jump, and an equally good match is on the other side. The backups then do not show which of the two states
-// has the correct time.
+// hasRival reports whether the requested restore time is ambiguous. After a clock has jumped backward, the same time occurs twice in
+// the backups. A second state can then match this time as well as the target does.
 func hasRival(moments []moment, target moment, at time.Time) bool {
 	var jumps, jumpsBeforeTarget int
 	var fitting []int // the number of backward jumps before each moment that fits

@@ -10,9 +10,12 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 )
 
-// Verify tests the backups by loading each full backup and replaying the uploaded log entries after it. It returns the newest state. It
-// returns an error for each damaged full backup, for the first damaged upload after each full backup, and for a gap before the newest
-// object. r.Keys must decrypt the newest full backup; older backups that are encrypted for other keys are skipped.
+// Verify loads each full backup, replays the log uploads that follow it, and returns the newest state.
+//
+// The error reports each damaged full backup, and the first damaged upload after each full backup. It also reports missing entries
+// before the newest upload.
+//
+// r.Keys must decrypt the newest full backup. Older backups that need other keys are skipped.
 func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	if len(r.Series.Fulls) == 0 {
 		return r.Rebuild(ctx, time.Time{})
@@ -43,8 +46,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 			}
 			b.Close()
 		}
-		// A damaged encryption header causes the same error as a wrong key. An older backup is therefore skipped only if the object
-		// names confirm that it or its uploads are encrypted for other recipients.
+		// Skip an older backup that was encrypted for other keys. The error alone does not prove this, because a damaged encryption
+		// header causes the same error. So also check the key fingerprints in the object names.
 		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
 		switch {
 		case lacksKey && !isLast && slices.ContainsFunc(append(logs, base), hasOtherKeys):
@@ -61,8 +64,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	return nil, r.withLastTime(ctx, errors.Join(errs...))
 }
 
-// withLastTime adds the latest point in time that can still be restored to cause, the error of a verification. This time can be later than
-// that of a damaged object, because a restore does not need all objects.
+// withLastTime wraps the error of a failed backup verification, and adds the latest time that can still be restored. That time can be
+// after the damaged backup file, because a restore does not need every file.
 func (r *Reader) withLastTime(ctx context.Context, cause error) error {
 	b, err := r.Rebuild(ctx, time.Time{})
 	if err == nil {

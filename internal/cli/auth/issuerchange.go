@@ -26,8 +26,8 @@ func confirmTrustChange(ctx context.Context, env *cmdutil.Env, c *client.Client,
 	return env.Confirm(ctx, text)
 }
 
-// endingRules returns one line for each issuer rule for which selects is true. The line contains the name, the claims and the roles of the
-// rule, so that the user can add the rule again after its deletion.
+// endingRules describes login rules that are being deleted, so that the user can add them again later. The callback selects the rules.
+// Each line has the name, claims and roles of one rule.
 func endingRules(all client.Issuers, selects func(client.IssuerRule) bool) (lines string) {
 	for _, r := range all.Rules {
 		if selects(r) {

@@ -373,7 +373,8 @@ func readArgument(std cmdutil.Streams, arg string) (string, error) {
 	return arg, nil
 }
 
-// parseTokenArgument returns the name or ID of the token that arg specifies. For a secret, it returns the hash of the secret.
+// parseTokenArgument parses a command-line argument that identifies an access token. A name or ID is returned unchanged. If arg
+// contains the secret token itself, the result is the token's ID, which is a hash of the secret.
 func parseTokenArgument(arg string) (name string, isSecret bool, err error) {
 	if strings.HasPrefix(arg, invitation.LoginPrefix) {
 		code, err := invitation.ParseLogin(arg)

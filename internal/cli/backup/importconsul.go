@@ -58,7 +58,8 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
 			return err
 		}
-		// A leading slash can come from an unset variable, as in --prefix "$APP/web/". With --delete, that could delete the wrong keys.
+		// Reject a leading slash if --delete is set, because the wrong keys could be deleted. The slash may be an accident: "$APP/web/"
+		// becomes "/web/" if APP is unset.
 		if prefix, slash := strings.CutPrefix(opts.prefix, "/"); slash && opts.delete {
 			return clierr.Usage(fmt.Errorf("--prefix is %q, but the keys of Consul do not start with /; nothing was done", opts.prefix),
 				"Check that the variable in the command is set, or omit the slash. To use --delete for all keys, omit --prefix.")

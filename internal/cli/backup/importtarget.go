@@ -11,9 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// whileTargetRemains runs work, and stops it with an error if the target cluster of the import is restored or created again. Otherwise the
-// import would continue in the new cluster, which lacks the keys that were already copied. The check uses a watch on key, so the caller
-// must be permitted to read that key.
+// whileTargetRemains runs an import, and aborts it if the target cluster is restored or recreated in the meantime. The new cluster
+// would lack the keys that were already copied. The caller needs read permission for the given key, because a watch on it detects the
+// replacement.
 func whileTargetRemains(ctx context.Context, target kv.Watcher, key []byte, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -25,12 +25,11 @@ type Machine struct {
 	// the machine has created new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
-	// Token is the root token that the machine has received together with the keys in KeysDir, or "". If the backup contains this token, it
-	// was made while those keys were in use, and the root tokens of the other machines remain valid. Otherwise the restore revokes the root
-	// tokens of the other machines.
+	// Token is the root token that was saved with the cryptographic keys in KeysDir, or "". If the backup contains this token, the
+	// backup was made with the same keys. If not, the restore revokes the root tokens of the other machines.
 	Token string
-	// Pod is true for a restore in a Kubernetes pod. A member in a pod has no root token of its own machine. It adds the root token from
-	// its Kubernetes secret to the cluster instead.
+	// Pod is true for a restore in a Kubernetes pod. Pods have no per-machine root token. Instead, the member registers the root token
+	// from its Kubernetes secret.
 	Pod bool
 }
 
@@ -43,10 +42,11 @@ type accessReport struct {
 	rootToken string // empty if the operator needs no new one
 }
 
-// loadWithoutEndedAccess loads the selected state and verifies its hash. It then removes the credentials and permissions that were revoked
-// or have expired since the backup.
+// loadWithoutEndedAccess loads the backup s and verifies its state hash. It then removes the credentials and permissions that have
+// expired or were revoked since the backup.
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*backup.State, error) {
-	// Read the states of the other backup series before the selected state, so that only one state is in memory at a time.
+	// First extract the users, roles and tokens from the other backups. Load the backup to restore last, so that only one backup is in
+	// memory at a time.
 	var others []laterState
 	for _, r := range slices.Concat(s.earlier, s.copies, s.later) {
 		others = append(others, readNewest(r, report))
@@ -70,16 +70,17 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*ba
 	return state, nil
 }
 
-// settleAccess decides which credentials and permissions are valid in the restored cluster. It searches the list others for revocations
-// that were made after the backup. That list contains the newest cluster state of each backup series in s.earlier, s.copies, s.later and
-// s.following, in this order.
+// settleAccess decides which credentials and permissions are valid in the restored cluster. Some may have been revoked after the
+// backup, so it also examines other sets of backups.
+//
+// The slice "others" must hold the newest state from each of these sets. Its order is s.earlier, s.copies, s.later, s.following.
 func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// s.earlier contains the backups from before the cluster was restarted with an old copy of its data (see [series.Branches]). Only print
-	// a warning for them. They cannot show which credentials were revoked, because they also lack the credentials that were created after
-	// that restart.
+	// s.earlier contains backups from before the cluster was rolled back to old data; see [series.Branches]. The rollback may have
+	// undone revocations, but these backups cannot prove it. A credential that is missing there may simply have been created later. So
+	// only print a warning.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -105,8 +106,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// With --newest-access, the restored state already has the newest credentials. Skip the comparison with the later backup in the
-		// variable l. If that backup is not the newest one, the comparison would revoke the credentials that were created after it.
+		// With --newest-access, the restored state already has the newest credentials. The backup l may be too old to contain all of
+		// them. Ignore its list of credentials, or the missing ones would wrongly be revoked.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
@@ -145,9 +146,10 @@ func lackingAccess(state *backup.State, later []laterState, now time.Time) (line
 	return slices.Compact(lines)
 }
 
-// takeNewestAccess replaces the credentials and permissions in the parameter state with those of the newest cluster state in the list
-// later. There is one exception. A later cluster may lack a credential only because it was restored from an older backup. That cluster has
-// never revoked the credential, so it is kept.
+// takeNewestAccess replaces the restored credentials and permissions by the newest ones from later backups.
+//
+// A credential that a later backup lacks was not always revoked. That backup's cluster may have been restored from data that never
+// contained the credential. In this case, the credential is kept.
 func takeNewestAccess(state *backup.State, own backup.Access, later []laterState, report *accessReport) error {
 	if len(later) == 0 {
 		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
@@ -166,9 +168,9 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation finds the newer backups whose revocations of credentials must be applied to the state being restored. They must come from
-// the same cluster, or from a cluster that continues it after a restore. The candidates are in the list newest, which has the newest state
-// of each backup series in s.later and s.following. The returned states contain all revocations up to the returned time.
+// continuation selects the newer backups from which a restore learns about revoked credentials. They must come from the same cluster,
+// or from one that continues it after a restore. The candidates are in "newest": the newest state of each series in s.later and
+// s.following. The result contains all revocations up to the returned time.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -204,13 +206,14 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// first contains the credentials and permissions in the oldest backup of this cluster. It is set only with --newest-access, for a
-	// cluster in Selected.following whose oldest backup is readable.
+	// The field "first" contains the credentials and permissions in the oldest backup of a successor cluster. That is a cluster that
+	// started after the backed-up one had ended; see Selected.following. The field is nil for other clusters, without --newest-access,
+	// or if the backup is unreadable.
 	first *backup.Access
 }
 
-// readFirst returns the credentials and permissions in the oldest full backup of a series, or nil after an error. The error needs no report
-// of its own, because the restore prints all credentials and permissions that are lost without this backup.
+// readFirst returns the credentials and permissions in the oldest full backup of r, or nil after an error. It does not report the
+// error. If credentials or permissions are lost as a result, the restore lists them for the user.
 func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
@@ -250,8 +253,8 @@ func (r *accessReport) list(title string, lines []string) {
 	}
 }
 
-// listCredentials adds all restored credentials to the text that is printed after a restore. The operator must check them, because a backup
-// cannot contain the revocations from the last seconds before its cluster stopped.
+// listCredentials adds the restored credentials to the report, so that the operator can review them. Some may have been revoked after
+// the last backup was made.
 func (r *accessReport) listCredentials(state *backup.State, known time.Time) {
 	since := "the backup"
 	if !known.IsZero() {
@@ -296,8 +299,8 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// Warn that the machine reuses existing keys, even if the backup does not list them as replaced by a key rotation. The backup can be
-	// older than the rotation, or have a feature level at which replaced keys are not recorded.
+	// The saved cryptographic keys may be outdated, so always print a warning. The backup does not reveal every key rotation. It may be
+	// older than the rotation, or have a feature level that does not record rotations.
 	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

@@ -20,7 +20,8 @@ import (
 // headSize is the number of bytes at the start of a file that are needed to detect its format. It is the size of a tar header.
 const headSize = 512
 
-// packedFormat returns the name of the archive format that starts with head, or "".
+// packedFormat recognizes an archive by the first bytes of its file. It returns the format, such as "zip" or "tar", or "" if none
+// matches.
 func packedFormat(head []byte) string {
 	for _, format := range []struct {
 		name, magic string
@@ -49,7 +50,7 @@ func (o *Options) checkCopy(ctx context.Context, store destination.Store) error 
 	return nil
 }
 
-// checkClusterDir returns an error if the directory above a full backup is not named after its cluster.
+// checkClusterDir checks that a full backup is stored in ID/full/, where ID is the ID of the backup's cluster.
 func (o *Options) checkClusterDir(ctx context.Context, store destination.Store, object string) error {
 	file := filepath.ToSlash(store.String()) + "/" + object
 	dir := file[:strings.LastIndex(file, "/full/")]

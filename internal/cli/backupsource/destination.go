@@ -29,7 +29,8 @@ func (o *Options) open(location string) (destination.Store, error) {
 	})
 }
 
-// AnyBranch is the branch number that is used if --cluster-id has the form CLUSTER instead of CLUSTER.BRANCH; see [series.Branches].
+// AnyBranch means that --cluster-id selects no particular branch of a cluster's backups, because it has no suffix .BRANCH. See
+// [series.Branches].
 const AnyBranch = -1
 
 // parseCluster parses --cluster-id, which is CLUSTER or CLUSTER.BRANCH.
@@ -46,8 +47,10 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 	return kv.ClusterID(n), AnyBranch, nil
 }
 
-// List returns the backups of all clusters in a destination, or only those of the cluster of --cluster-id. It also returns the branch
-// number in --cluster-id, or [AnyBranch].
+// List returns the backups at a location, grouped by cluster. With --cluster-id, it returns only that cluster's backups.
+//
+// The flag can also select a branch, which is one version of a diverged Raft log; see [series.Branches]. The third result is the
+// selected branch number, or [AnyBranch].
 func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
 	store, err := o.open(location)
 	if err != nil {
@@ -105,8 +108,8 @@ func (o *Options) noBackups(ctx context.Context, location string, store destinat
 		"Specify the destination of the schedule, the value of --backup-to, or a file that 'concord backup create' wrote.")
 }
 
-// Label returns the value of --cluster-id that selects the backup series s. The value includes a branch number only if b, the list of the
-// cluster's backup series, has more than one entry.
+// Label returns the value of --cluster-id that selects the backup series s. This is the cluster ID, followed by a branch number if the
+// cluster has several series. b lists all series of the cluster.
 func Label(b series.Branches, s *series.Series) string {
 	if len(b) > 1 {
 		return s.ID()
@@ -124,8 +127,8 @@ func describeClusters(all []series.Branches) string {
 	return strings.Join(texts, ", ")
 }
 
-// OpenSeries selects the series of backups that contains the state at the time at, and prints the age of its newest file. The caller must
-// call End on the returned progress display.
+// OpenSeries opens the sequence of backups from which the given time can be restored. It prints the age of the newest backup file. The
+// caller must call End on the returned progress display.
 func (o *Options) OpenSeries(
 	ctx context.Context, std cmdutil.Streams, task, location string, at time.Time,
 ) (*series.Reader, *output.Progress, error) {

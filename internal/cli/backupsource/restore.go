@@ -95,21 +95,21 @@ type Selected struct {
 	// Load reads the state into memory. The caller must close the result.
 	Load  func() (*backup.State, error)
 	Close func() error
-	// Summary describes the time and the revision of the selected cluster state. Load sets it, unless that state comes from a single backup
-	// file.
+	// Summary is a text with the time and revision of the selected state. It is set by a call of Load, and stays empty if the source is
+	// a single backup file.
 	Summary string
 
 	hasKey     bool      // a single backup is read with a key
 	recipients uint32    // the fingerprint of the encryption keys of the newest object in a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// earlier and copies contain other backup series of the cluster. A cluster begins a new series when it starts with an old copy of its
-	// data; see [series.Branches]. The series in earlier precede the one that is restored. The series in copies began later, and come from
-	// copies of the cluster that ran at the same time as the original.
+	// A cluster begins a new branch of backups whenever it starts from an old copy of its data; see [series.Branches]. "earlier" holds
+	// the branches before the one being restored. "copies" holds later branches, written by clones that ran at the same time as the
+	// original cluster.
 	earlier, copies []series.Reader
-	// later contains the backup series of the same cluster that extend beyond the point in time that the user has selected for the restore.
+	// The field "later" gives access to the backups of the same cluster that are newer than the state being restored.
 	later []series.Reader
-	// following contains the backup series of other clusters that started after the selected cluster had ended, for example because they
-	// were restored from it. The newest cluster is last.
+	// The field "following" gives access to the backups of successor clusters, newest last. A successor started after the selected
+	// cluster had ended. For example, it was restored from that cluster's backup.
 	following []series.Reader
 }
 
@@ -152,8 +152,8 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	return s, nil
 }
 
-// selectOthers stores the other relevant backup series in s.earlier, s.copies, s.later and s.following. The restore reads them to find out
-// which credentials and permissions were changed after the cluster state that it restores. r reads the series that contains this state.
+// selectOthers finds backups that are related to those in r, such as newer ones or those of successor clusters. It stores readers for
+// them in s. These backups show which credentials and permissions have changed since the state that is restored.
 func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 	readerOf := func(branch *series.Series) series.Reader {
 		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}

@@ -26,11 +26,11 @@ import (
 	"github.com/concord-kv/concord/internal/text/pasttime"
 )
 
-// Options contains the flags of the commands that read a file or a destination.
+// Options contains the flags of the commands that read backups from a file, a directory or a bucket.
 type Options struct {
 	// Settings contains the defaults for S3. Flags and CONCORD_ environment variables take precedence over them.
 	Settings destination.Options
-	// Machine is nil except for a restore by 'concord init --start'.
+	// Machine describes the machine on which 'concord init --start' restores a backup. It is nil for all other commands.
 	Machine *Machine
 
 	bump         int64

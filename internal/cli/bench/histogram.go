@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// The histogram divides each range from a duration to twice that duration into 1<<precisionBits buckets. The width of a bucket is
-// therefore less than 1 % of its values.
+// precisionBits sets the resolution of the histogram. Each power of two is divided into 2^7 = 128 buckets. The error of a recorded
+// latency is therefore below 1 %.
 const precisionBits = 7
 
 // Histogram counts latencies. Its size does not depend on their number. The zero value is empty, and its methods
@@ -23,7 +23,7 @@ func bucketOf(d time.Duration) int {
 	return shift<<precisionBits + int(n>>shift)
 }
 
-// longestOf returns the longest duration of a bucket.
+// longestOf returns the longest duration that falls into the given histogram bucket.
 func longestOf(bucket int) time.Duration {
 	shift := max(bucket>>precisionBits-1, 0)
 	return time.Duration(uint64(bucket-shift<<precisionBits+1)<<shift - 1)

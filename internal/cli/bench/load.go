@@ -76,7 +76,8 @@ func (l Load) Run(ctx context.Context, call Call) (*Result, error) {
 	return r, context.Cause(running)
 }
 
-// atRate starts each call when it is due, and returns the number of missed calls.
+// atRate starts l.Rate calls per second, for l.Duration. It returns how many calls it could not start in that time because all clients
+// were busy.
 func (l Load) atRate(ctx context.Context, start time.Time, measure func(client int, n int64, due time.Time)) (missed int64) {
 	due := func(n int64) time.Time { return start.Add(time.Duration(float64(n) / l.Rate * float64(time.Second))) }
 	total := max(1, int64(l.Rate*l.Duration.Seconds()))

@@ -35,7 +35,7 @@ func Operations() []Operation {
 	}
 }
 
-// RangeKeys is the number of keys that the operation range reads, if that many exist.
+// RangeKeys is the maximum number of keys that one request of the "range" benchmark reads.
 const RangeKeys = 100
 
 // setupWorkers is the number of concurrent calls that create or remove data.
@@ -60,7 +60,7 @@ func (d *Data) Key(n int) []byte { return fmt.Appendf(nil, "%s%08d", d.Prefix, n
 
 func (d *Data) store(client int) kv.Store { return d.Stores[client%len(d.Stores)] }
 
-// Errors of [Data.With] wrap these errors if the preparation or the cleanup has failed, rather than the measurement.
+// These errors mean that the setup or the cleanup of a benchmark has failed, not the measurement itself. [Data.With] wraps them.
 var (
 	ErrPreparation  = errors.New("the preparation has failed")
 	ErrLeasesRemain = fmt.Errorf("the leases were not revoked, and expire after %.0f hours", leaseTTL.Hours())
@@ -74,7 +74,8 @@ func JoinErrors(first, second error) error {
 	return fmt.Errorf("%w; %w", first, second)
 }
 
-// With prepares the operation op for the given number of clients, passes the resulting [Call] to run, and cleans up afterwards.
+// With sets up the benchmark operation op for the given number of clients. It then invokes run() with the [Call] to measure, and cleans
+// up afterwards.
 func (d *Data) With(ctx context.Context, op Operation, clients int, run func(Call) (*Result, error)) (r *Result, err error) {
 	call, end, err := op.prepare(ctx, d, clients)
 	if end != nil {
@@ -170,7 +171,7 @@ func (d *Data) txn(ctx context.Context, s kv.Store, n int) error {
 	return err
 }
 
-// leaseTTL is long enough that no lease expires while its client waits at a low rate.
+// leaseTTL is the TTL of the benchmark's leases. It is long, so that no lease expires between two requests, even at a low request rate.
 const leaseTTL = 24 * time.Hour
 
 func prepareLeases(ctx context.Context, d *Data, clients int) (Call, func() error, error) {

@@ -25,7 +25,7 @@ type watches struct {
 }
 
 type writer struct {
-	// events counts the events of the key, from all watches.
+	// events counts the watch events for this writer's key, summed over all watches.
 	events atomic.Int64
 	// delivered receives a value when every watcher has received the event for this writer's latest put.
 	delivered chan struct{}

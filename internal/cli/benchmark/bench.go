@@ -209,7 +209,8 @@ func (o *options) configs(env *cmdutil.Env) ([]client.Config, error) {
 	return []client.Config{first, second}, err
 }
 
-// withCompareHint changes the hint of an error from the cluster of --compare, because that cluster has its own connection flags.
+// withCompareHint adapts the advice in an error from the benchmark's second cluster. The advice must name the flags for that cluster,
+// such as --compare instead of --endpoints.
 func withCompareHint(err error) error {
 	if code := kv.CodeOf(err); code == kv.PermissionDenied || code == kv.Unauthenticated {
 		return clierr.WithHint(err, "With --compare-user, specify a user of the second cluster that may read and write the keys of --prefix.")

@@ -87,8 +87,7 @@ func ExitCode(err error) int {
 // ErrConflict means that the condition of a write, such as --if-rev, is not met.
 var ErrConflict = errors.New("the condition is not met; nothing was written")
 
-// usageError is an error about a flag, an argument or a setting. Without a hint, the
-// program refers to --help.
+// usageError is an error about a flag, an argument or a setting. If its field hint is empty, the user is told to see --help.
 type usageError struct {
 	err  error
 	hint string
@@ -140,9 +139,8 @@ type hintedError struct {
 func (e *hintedError) Error() string { return e.err.Error() }
 func (e *hintedError) Unwrap() error { return e.err }
 
-// errorText returns the message of err as one line. Some messages contain advice for the user after
-// a semicolon. From these messages, errorText removes the text of the wrapped error at the end,
-// such as ": key not found".
+// errorText returns the message of err as one line. If the message contains advice, the text of a well-known wrapped error is cut from
+// its end. For example, "PROBLEM; ADVICE: key not found" becomes "PROBLEM; ADVICE".
 func errorText(err error) string {
 	text := err.Error()
 	trim := func(cause error) {

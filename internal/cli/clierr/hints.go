@@ -43,8 +43,8 @@ func HintFor(err error) string {
 	if !ok {
 		return h.text
 	}
-	// If no member in the profile was reached, use a general hint. A specific hint for the error at one address could mislead, because that
-	// address may now belong to a server outside the cluster.
+	// If none of the profile's addresses was reachable, give a general hint. A hint about one address could mislead, because that
+	// address may now belong to another server.
 	if h.profile == "" && errors.Is(err, client.ErrUnreachable) {
 		h.profile = noMemberProfileHint
 	}

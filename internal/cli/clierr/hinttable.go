@@ -11,16 +11,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A hint is advice that is printed after an error. It applies if the error wraps hint.is and has the error code hint.code. If one of these
-// two fields is zero, that field matches all errors.
+// A hint is advice that is printed after a matching error. An error matches if errors.Is(err, hint.is) is true and its code equals
+// hint.code. A field with the zero value is not compared.
 type hint struct {
 	is   error
 	code kv.Code
 	text string
-	// profile is printed instead of the field text if the command uses a connection profile, because text recommends flags that would
-	// disable that profile. The placeholder PROFILE in it is replaced with the name of the profile.
+	// profile is shown instead of hint.text if the user connects with a saved connection profile. hint.text may recommend flags that
+	// would disable that profile. The placeholder PROFILE stands for the profile's name.
 	profile string
-	// always is true if text is printed even for an error that already contains advice for the user.
+	// If the field "always" is true, the hint is printed even if the error already contains advice.
 	always bool
 }
 
@@ -40,8 +40,8 @@ const (
 
 // hints lists the hints in the order of their priority: the first one that matches an error is used.
 var hints = []hint{
-	// A PermissionDenied error can wrap its reason, such as an unknown user. This entry precedes the hints for those reasons, because the
-	// user needs other credentials in any case.
+	// Keep this entry first. A PermissionDenied error can wrap a cause that has its own hint, such as an unknown user. Whatever the
+	// cause is, the right advice is to use other credentials.
 	{code: kv.PermissionDenied, text: credentialsHint, profile: credentialsProfileHint},
 
 	// Errors of the store.

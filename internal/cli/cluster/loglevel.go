@@ -54,7 +54,7 @@ func NewLogLevelCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// logLevel returns the log level of one member. It sets the level unless to is nil.
+// logLevel returns the log level of one member. If the last argument is not nil, logLevel first sets that level.
 func logLevel(ctx context.Context, env *cmdutil.Env, to *slog.Level) (wire.LogLevel, error) {
 	level, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (slog.Level, error) {
 		if to == nil {

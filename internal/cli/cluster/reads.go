@@ -56,8 +56,8 @@ func newClusterRetentionCommand(std cmdutil.Streams) *cobra.Command {
 	}, "time", "size")
 }
 
-// readRulesCommand sets up cmd as a command that shows and changes the retention of old revisions. If cmd
-// has the flag --leader-reads, it also shows and changes that setting.
+// readRulesCommand turns cmd into a command that shows or changes the retention of old revisions. It adds a flag for the time limit and
+// one for the size limit, with the given names. If cmd has the flag --leader-reads, the command applies that setting too.
 func readRulesCommand(std cmdutil.Streams, cmd *cobra.Command, timeFlag, sizeFlag string) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var history time.Duration

@@ -141,8 +141,8 @@ func (r *recoveryResult) text(dir string) string {
 	return b.String()
 }
 
-// startText describes how to start the recovered member. If its cluster has a name, the member also needs its settings and keys, which are
-// not in the data directory.
+// startText tells the user how to start the recovered member. A member of a named cluster must be started in the same way as before. It
+// needs settings and keys that are not in the data directory.
 func (r *recoveryResult) startText(name, dir string) string {
 	if r.Member.ClusterName != "" {
 		return "as before, with the same settings: start its service, " +

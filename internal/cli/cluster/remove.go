@@ -115,7 +115,8 @@ func (r *removal) note(format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
 }
 
-// lockOut revokes the credentials of a machine, and describes the access that remains.
+// lockOut revokes the tokens of a removed machine. It warns the operator that the machine still has the data and the secrets of the
+// cluster.
 func (r *removal) lockOut(ctx context.Context, cfg client.Config, machine string, members []kv.Member) {
 	if err := r.revoke(ctx, cfg, machine, members); err != nil {
 		r.note("Tokens of %s may still be valid: %v. Run 'concord token revoke --machine %s' with the role root.",
@@ -166,8 +167,8 @@ func (r *removal) revoke(ctx context.Context, cfg client.Config, machine string,
 	return err
 }
 
-// describeRemaining adds notes about the access tokens that remain valid although the removed machine may know them. The parameter found is
-// true if the cluster had a root token with the name of that machine.
+// describeRemaining warns about access tokens that stay valid although the removed machine may know them. The boolean argument says
+// whether that machine's own root token was found.
 func (r *removal) describeRemaining(machine string, found bool, tokens []kv.AccessToken) {
 	names := func(keep func(*kv.AccessToken) bool) string {
 		return cmdutil.NameList(cmdutil.TokenNames(cmdutil.FilterTokens(tokens, keep)))
@@ -183,9 +184,9 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	}
 }
 
-// hasUnknownCreator reports whether the token t has roles or permissions, but does not record which machine has created it. This is the
-// case if t was created while the cluster's feature level was below 3. It is also the case if the creator of t is a root token from that
-// time that belongs to no machine.
+// hasUnknownCreator reports whether the token t has permissions, but it is unknown on which machine t was created. This applies to
+// tokens from before feature level 3, which record no creator. It also applies if t was created with an old root token that belongs to
+// no machine.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)

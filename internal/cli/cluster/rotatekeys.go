@@ -103,8 +103,8 @@ func (r *keyRotation) run(ctx context.Context) (err error) {
 	}
 }
 
-// trustResponses makes new connections also trust the CA certificates in the last response of the cluster.
-// A command with --tls-ca can thus continue after the certificate authority was replaced.
+// trustResponses makes new connections also trust the CA certificates that the cluster has sent most recently. A key rotation replaces
+// the CA, so the certificate from --tls-ca is no longer enough.
 func (r *keyRotation) trustResponses() {
 	if load := r.cfg.LoadTLS; load != nil {
 		r.cfg.LoadTLS = func() *tls.Config {
@@ -118,8 +118,8 @@ func (r *keyRotation) trustResponses() {
 	}
 }
 
-// withClient calls f with a new client. Each request needs new connections, because the profile learns the new CA
-// certificates from a TLS handshake.
+// withClient calls f with a new client, to force a new TLS handshake. During the handshake, the cluster's new CA certificates are added
+// to the user's connection profile.
 func (r *keyRotation) withClient(ctx context.Context, f func(context.Context, *client.Client) error) error {
 	c, err := client.New(r.cfg)
 	if err != nil {
@@ -264,8 +264,8 @@ func (s *rotationSummary) listRules(rules []client.IssuerRule) []string {
 		strings.Join(s.Rules, ", ")}
 }
 
-// listTokens finds the access tokens that remain valid after the key rotation, although a thief of a machine's keys could have them. It
-// stores their names in s, and returns the lines to print.
+// listTokens finds the access tokens that are still a risk after the cluster's secrets were replaced. These tokens stay valid, and an
+// attacker who has stolen a machine's secrets could have them. listTokens stores their names in s, and returns the lines to print.
 func (s *rotationSummary) listTokens(tokens []kv.AccessToken) (lines []string) {
 	s.Created = map[string][]string{}
 	var machines []string

@@ -36,8 +36,8 @@ const (
 )
 
 func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
-	// Reversible is true because an upgrade does not raise the cluster's feature level. ClusterLevel starts at 1, because members that
-	// support only level 1 do not report the level.
+	// Reversible is always true, because an upgrade does not raise the cluster's feature level. ClusterLevel starts at 1, because
+	// members that support only level 1 do not report a level.
 	a := upgradeAdvice{Reason: reasonNotToReplace(s), ClusterLevel: 1, ProgramLevel: programLevel, Reversible: true}
 	for i := range s.Members {
 		if r := s.Members[i].Report; r != nil {
@@ -49,8 +49,8 @@ func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
 	return a
 }
 
-// hasOtherVersion reports whether a member that has responded runs another version. It does not compare feature levels, because a cluster
-// can stay at a lower level for as long as it needs no newer feature.
+// hasOtherVersion reports whether any responding member runs a Concord version other than the given one. Feature levels are ignored,
+// because an upgraded cluster can keep its old level until it needs a newer feature.
 func hasOtherVersion(s *client.ClusterStatus, version string) bool {
 	return slices.ContainsFunc(s.Members, func(m client.MemberStatus) bool { return m.Report != nil && m.Version != version })
 }

@@ -56,7 +56,8 @@ func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, 
 	return rev, nil
 }
 
-// EndOfSecond returns the last millisecond of the second that starts at p. If p is zero or has a fraction of a second, it returns p.
+// EndOfSecond extends a time in whole seconds to the end of that second: 14:05:07 becomes 14:05:07.999. It does not change the zero
+// time, or a time with a fraction.
 func (p PastTime) EndOfSecond() time.Time {
 	if p.IsZero() || p.Nanosecond() != 0 {
 		return p.Time
@@ -64,8 +65,8 @@ func (p PastTime) EndOfSecond() time.Time {
 	return p.Add(time.Second - time.Millisecond)
 }
 
-// NoteSameSecond prints a note if changes were made within the second that starts at the time p. Such changes can confuse the user: the
-// change history displays them with the time p, but a read at p does not see them yet. rev is the revision that was current at p.
+// NoteSameSecond prints a note if keys changed after the time p, but within the same second. This can surprise users: a change at
+// 12:00:00.5 is displayed as 12:00:00, yet a read at 12:00:00 does not see it. rev is the revision at the time p.
 func (p PastTime) NoteSameSecond(ctx context.Context, c *client.Client, stderr io.Writer, rev kv.Revision) {
 	if p.EndOfSecond().Equal(p.Time) {
 		return
@@ -82,8 +83,9 @@ func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *flagvalue.NonNegative) 
 	flags.Var(&env.at, "at", "read the state at this time: "+TimeFormats)
 }
 
-// WithState is like WithClient. If --at is set, WithState first finds the revision at that time and stores it in *rev. If the history lacks
-// the old values of some keys that f reads, f still prints the other keys, and WithState then returns an error.
+// WithState is like WithClient, for commands that can read past values. If --at is set, it stores the revision of that time in *rev.
+//
+// The history may lack the past values of some keys. f then runs without these keys, and WithState returns an error afterwards.
 func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
 	if !env.at.IsZero() && *rev != 0 {
 		return clierr.Usagef("--rev and --at cannot be combined")
@@ -124,8 +126,7 @@ type State struct {
 
 // Children is like [client.Client.Children].
 func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
-	// For a past revision, read the keys with the methods of s instead of asking the client directly. s can then record which old values
-	// are missing from the cluster's change history.
+	// Read a past revision through s, not through s.client. This lets s record which values are missing from the history.
 	if r.Revision != 0 {
 		return kv.Children(ctx, s, r)
 	}

@@ -16,9 +16,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
-// ConnectionVariables returns the environment variables that give a child process the connection flags of this command. They contain no
-// secret: --token and --user NAME:PASSWORD are not passed on. If the command uses a profile, the child receives that profile, and the flags
-// that override the profile's credentials.
+// ConnectionVariables returns environment variables that let a child process connect like this command. Secrets (--token and --user
+// NAME:PASSWORD) are never included. With a profile, the variables contain its path and any flags that override its credentials.
 func (env *Env) ConnectionVariables() (variables []string) {
 	set := func(name, value string) { variables = append(variables, name+"="+value) }
 	if p, _ := env.Profile(); p != nil {
@@ -30,8 +29,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
-	// If only flags describe the connection, set the endpoints variable even to the default value. Otherwise the child might see no
-	// connection variable, and would then use a profile.
+	// If only flags configure the connection, pass the endpoints to the child process even if they are the default. Without any such
+	// environment variable, the child would use a saved profile instead.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
 	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)
@@ -59,14 +58,16 @@ func (env *Env) ConnectionVariables() (variables []string) {
 	return variables
 }
 
-// membersVariable passes member addresses to a child process, in the form ENDPOINTS;LEARNED. LEARNED lists the addresses that the client
-// has learned from the cluster. They are not added to CONCORD_ENDPOINTS, because a command such as defrag acts on each of its endpoints.
+// membersVariable is the environment variable that passes member addresses to a child process. Its value is ENDPOINTS;LEARNED: the
+// configured addresses, and those learned from the cluster. Learned addresses must stay out of CONCORD_ENDPOINTS, because commands such
+// as defrag act on every address there.
 var membersVariable = envvar.LockMembers
 
 // learnWait is the longest time that a command waits for the list of members before it starts a child process.
 const learnWait = 300 * time.Millisecond
 
-// MembersVariable returns the environment variable that gives a child process the member addresses that c has learned from the cluster.
+// MembersVariable returns an environment variable for a child process, as NAME=VALUE. The value contains the member addresses that the
+// client c has discovered.
 func (env *Env) MembersVariable(ctx context.Context, c *client.Client) string {
 	wait := learnWait
 	if len(c.Endpoints()) > 1 { // the child already survives the failure of a member
@@ -86,8 +87,8 @@ func (env *Env) inheritMembers(cmd *cobra.Command) {
 	}
 }
 
-// callerVariables returns the environment variable that tells a child process which flags have overridden the credentials of the profile p.
-// It returns nil if no such flag is set.
+// callerVariables tells a child process which command-line flags have overridden the credentials in the client profile p. It returns
+// this information as one environment variable, or nil if no such flag is set.
 func (env *Env) callerVariables(p *profile.Profile) []string {
 	if !env.changed(credentialFlags...) && !env.changed("tls-cert", "tls-key") {
 		return nil // the child inherits the variable of this process
@@ -118,8 +119,9 @@ func absolute(path string) string {
 	return path
 }
 
-// ProfileVariables is like [Env.ConnectionVariables], but returns nil if this command uses no profile and the user has no saved profiles.
-// It is for commands whose only concern is that a child process could use the profile of another cluster.
+// ProfileVariables returns environment variables that make a child process connect to the same cluster as this command; see
+// [Env.ConnectionVariables]. Without them, the child could use a saved connection profile for another cluster. The result is nil if no
+// profile is saved or in use.
 func (env *Env) ProfileVariables() []string {
 	if p, _ := env.Profile(); p == nil && len(profile.Names()) == 0 {
 		return nil

@@ -112,7 +112,8 @@ func (env *Env) tokenLoader(path string) func() string {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
-	// Do not use OpenInput: a signal during its read would end the process at once, even while the process holds a lock.
+	// Do not use OpenInput, which exits the process if a signal arrives during the read. This process may hold a lock that it must
+	// release first.
 	open := func(path string) (io.Reader, func() error, error) {
 		f, err := os.Open(path)
 		return f, f.Close, err
@@ -225,8 +226,8 @@ func missingPassword(text string) error {
 			"'concord user add NAME --no-password' adds a user without a password.")
 }
 
-// promptPassword reads a line that the terminal does not display. A signal restores the terminal and
-// ends the process.
+// promptPassword reads a password from the terminal without echoing it. If a signal arrives meanwhile, it restores the terminal
+// settings and ends the process.
 func promptPassword(terminal *os.File, out io.Writer, prompt string) (string, error) {
 	fd := int(terminal.Fd())
 	state, err := term.GetState(fd)

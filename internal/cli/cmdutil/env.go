@@ -41,7 +41,7 @@ type Env struct {
 	at          PastTime // see AddStateFlags
 }
 
-// NewEnv returns the options for a new command. [Env.Command] adds their flags to the command.
+// NewEnv returns an [Env] for one CLI command. Use [Env.Command] to register the flags that configure it.
 func NewEnv(std Streams) *Env { return &Env{Printer: Printer{Streams: std}} }
 
 // Command adds the connection flags and the flag --output to cmd, makes cmd call run, and returns cmd.
@@ -52,7 +52,8 @@ func (env *Env) Command(cmd *cobra.Command, formats []string, run func(ctx conte
 	return cmd
 }
 
-// AddConnectionFlags adds the flags for the connection to cmd, and the shell completion of a first argument KEY or [PREFIX].
+// AddConnectionFlags adds the flags for connecting to a cluster, such as --endpoints. If the first argument of cmd is a key or prefix,
+// it also enables shell completion for that argument.
 func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 	endpoints := os.Getenv(envvar.Endpoints)
 	if endpoints == "" {

@@ -45,9 +45,8 @@ func FlagGroup(f *pflag.Flag) string {
 	return commandFlags
 }
 
-// UsageFunc returns a function that prints the help of a command, with the flags in groups and with
-// references to the topics. For a command with subcommands, it calls the function in the parameter standard
-// instead.
+// UsageFunc returns a cobra usage function that prints the flags in groups, and refers to related help topics. Commands with
+// subcommands use the given function instead.
 func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 	return func(cmd *cobra.Command) error {
 		if cmd.HasAvailableSubCommands() {
@@ -84,7 +83,7 @@ func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 // ExitCodesReference is the last line of the help of a command.
 const ExitCodesReference = "'concord help exit-codes' lists the exit codes.\n"
 
-// IsConnectionFlag reports whether the help topic connection describes f, which can be nil.
+// IsConnectionFlag reports whether f is one of the flags that 'concord help connection' describes. It returns false if f is nil.
 func IsConnectionFlag(f *pflag.Flag) bool {
 	return f != nil && slices.Contains(f.Annotations[groupKey], clientFlags)
 }

@@ -24,8 +24,8 @@ type Printer struct {
 // NewPrinter returns the Printer for a new command that does not connect to a cluster.
 func NewPrinter(std Streams) *Printer { return &Printer{Streams: std} }
 
-// PrintValue prints the parameter result as JSON if the output format is json or jsonl. Otherwise
-// it prints the parameter value as a line of text.
+// PrintValue prints its first argument as JSON if the output format is json or jsonl. Otherwise it prints its second argument as a line
+// of text.
 func (printer *Printer) PrintValue(result any, value string) error {
 	switch printer.Format {
 	case "json":
@@ -37,8 +37,8 @@ func (printer *Printer) PrintValue(result any, value string) error {
 	return err
 }
 
-// PrintNames prints the names that the function list returns, one per line. With JSON output, it
-// prints an object, and the parameter field is the key of the array of names.
+// PrintNames calls the list callback, and prints the returned names, one per line. In JSON format, it prints an object such as
+// {"users": [...], "revision": 7}, where "users" is the value of the second argument.
 func (env *Env) PrintNames(
 	ctx context.Context, field string, list func(context.Context, *client.Client) ([]string, kv.Header, error),
 ) error {

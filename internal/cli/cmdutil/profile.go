@@ -32,7 +32,7 @@ func ClientVariables() []string {
 	return append([]string{envvar.Password, envvar.Profile, envvar.ProfileDir, envvar.ProfileCaller}, connectionVariables...)
 }
 
-// profileChoice is the value of --profile, and the result of [Env.Profile].
+// profileChoice holds the value of the flag --profile, and caches the profile that [Env.Profile] has loaded.
 type profileChoice struct {
 	flag     string
 	selected bool
@@ -53,8 +53,11 @@ func (env *Env) HasSecurityFlags() bool { return env.changed(securityFlags...) }
 // HasEndpointsFlag reports whether the command line contains --endpoints.
 func (env *Env) HasEndpointsFlag() bool { return env.changed("endpoints") }
 
-// ConnectionVariable returns the name of a connection variable that is set, or "". An empty variable counts as set. Otherwise a script that
-// has failed to compute its endpoints would connect to the cluster of the default profile.
+// ConnectionVariable looks for an environment variable that configures the connection. It returns the name of the first one that is
+// set, or "".
+//
+// An empty value counts as set. It can come from a script that has failed to compute its endpoints. Such a script must not fall back to
+// the cluster of the default profile.
 func ConnectionVariable() string {
 	for _, name := range connectionVariables {
 		if _, set := os.LookupEnv(name); set {

@@ -53,7 +53,7 @@ func ProgramArgs(cmd *cobra.Command, args []string) (name string, program []stri
 	return args[0], program, nil
 }
 
-// ProgramResult returns the result of a command that passes on the exit code of a program. status and err are the
+// ProgramResult returns an error that makes this process exit with the same code as its child process, or nil for code 0. Pass it the
 // results of [childprocess.Run].
 func ProgramResult(ctx context.Context, std Streams, program string, status childprocess.Status, err error) error {
 	if err != nil && ctx.Err() == nil {

@@ -12,23 +12,25 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A Property is a fact that a command declares about itself; see [Properties].
+// A Property marks a CLI command as having a certain behavior. For example, [WritesKeys] marks the commands that write keys. Use
+// [Properties] to attach it to a command.
 type Property struct{ key, flags string }
 
 var (
 	// Writes marks a command whose changes are recorded in the cluster's history. Such a command gets the flag --message.
 	Writes = Property{key: "writes"}
-	// WritesKeys is like [Writes], for a command that writes the keys of users. It also gets --override-schema.
+	// WritesKeys marks a command that writes ordinary keys. It gets the flag --override-schema in addition to --message; see [Writes].
 	WritesKeys = Property{"writes", "override-schema"}
-	// LongRunning marks a command that runs until it is interrupted. Its client also uses the members that are not in
-	// --endpoints, so a command that is meant for one member must not have this property.
+	// LongRunning marks a command that runs until it is interrupted. Such a command may connect to any member, even one that
+	// --endpoints does not list. Do not use it for a command that must reach one specific member.
 	LongRunning = LongRunningWithout()
-	// AnyMember marks a short command that may connect to any member: in addition to its endpoints, it uses the member addresses that its
-	// parent process has passed to it.
+	// AnyMember marks a short-lived command that may connect to any member. Besides its configured endpoints, it uses the member
+	// addresses that it inherits from its parent process.
 	AnyMember = Property{key: "any-member"}
 	// RunsMembers marks a command that runs cluster members in its own process. The Go runtime of that process is tuned for members.
 	RunsMembers = Property{key: "runs-members"}
-	// Temporary marks a command with [RunsMembers] that deletes its data when the terminal is closed.
+	// Temporary marks a CLI command that runs temporary cluster members; see [RunsMembers]. Such a command deletes the members' data
+	// when its terminal is closed.
 	Temporary = Property{key: "temporary"}
 	// TwoLevelFlags marks a command in which --level has two meanings: it is a boolean flag, and also the old name of --consistency.
 	TwoLevelFlags = Property{key: "two-level-flags"}
@@ -44,13 +46,13 @@ func LongRunningWithout(switches ...string) Property {
 	return Property{"long-running", strings.Join(switches, " ")}
 }
 
-// SingleValue marks a command whose given flags accept only one value; see [RejectRepeated].
+// SingleValue returns a command property that allows only one value for each of the named flags; see [RejectRepeated].
 func SingleValue(flags ...string) Property { return Property{"single-value", strings.Join(flags, " ")} }
 
 // Renamed keeps the former name of one flag working.
 func Renamed(former, current string) Property { return Property{"renamed", former + " " + current} }
 
-// Properties returns the value for [cobra.Command.Annotations].
+// Properties encodes the properties of a CLI command as a map. Assign the result to [cobra.Command.Annotations].
 func Properties(all ...Property) map[string]string {
 	annotations := map[string]string{}
 	for _, p := range all {
@@ -59,7 +61,7 @@ func Properties(all ...Property) map[string]string {
 	return annotations
 }
 
-// Has reports whether cmd, which can be nil, has declared p.
+// Has reports whether the command has the property p. It returns false if cmd is nil.
 func Has(cmd *cobra.Command, p Property) bool {
 	if cmd == nil {
 		return false
@@ -68,7 +70,8 @@ func Has(cmd *cobra.Command, p Property) bool {
 	return ok
 }
 
-// flagsIn returns the flag names that cmd has declared for the property p, such as the arguments of [SingleValue].
+// flagsIn returns the flags of cmd to which the property p applies. For example, if cmd declares SingleValue("config"), the result for
+// that property is ["config"].
 func (p Property) flagsIn(cmd *cobra.Command) []string { return strings.Fields(cmd.Annotations[p.key]) }
 
 // IsLongRunning reports whether cmd, which can be nil, runs until it is interrupted.
@@ -100,7 +103,8 @@ func ApplyProperties(cmd *cobra.Command) {
 	}
 }
 
-// addAuthorFlags adds the flags of [Writes]. The context of cmd then contains the author, and the client sends it with each call.
+// addAuthorFlags adds --message to cmd, and --override-schema if cmd writes keys. Their values are stored as a [kv.Author] in the
+// context of cmd, so that the client sends them with each call.
 func addAuthorFlags(cmd *cobra.Command) {
 	message, run := cmd.Flags().StringP("message", "m", "", "reason for the change, which the history records"), cmd.RunE
 	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Accept, "message")

@@ -16,9 +16,8 @@ import (
 const (
 	// quorumTimeout limits the read that shows whether the cluster has a quorum. It is longer than an election.
 	quorumTimeout = 4 * time.Second
-	// secondReadAfter is how long the quorum check waits for its first read before it sends a second one. The first read can be blocked at
-	// a member without a leader. The second one can still succeed, because a watch may have switched the client to a healthy member in the
-	// meantime.
+	// secondReadAfter is how long a quorum check waits for its read before it sends a second one. The first read may be stuck at a
+	// member that has no leader. The second can succeed if a watch has meanwhile made the client switch to a healthy member.
 	secondReadAfter = quorumTimeout - time.Second
 	// quorumInterval is the time between two quorum checks of a command that watches keys.
 	quorumInterval = 3 * time.Second
@@ -33,9 +32,9 @@ func CheckConnection(ctx context.Context, s kv.KV, key []byte) error {
 	return err
 }
 
-// CheckQuorum returns [kv.ErrNoLeader] if no endpoint can serve a linearizable read. If the read fails because a member's
-// cluster ID differs from that in the profile, or because the token is suspended, CheckQuorum returns that error. The caller
-// must be permitted to read key.
+// CheckQuorum tests for a quorum with a linearizable read of key, which the caller must be permitted to read. It returns
+// [kv.ErrNoLeader] if no endpoint can serve the read. Two more specific errors are returned unchanged: [client.ErrOtherCluster] and
+// [kv.ErrTokenSuspended].
 func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	ctx, cancel := context.WithTimeout(retry.Unpaced(ctx), quorumTimeout)
 	defer cancel()

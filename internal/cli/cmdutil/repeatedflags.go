@@ -6,9 +6,11 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// RejectRepeated makes flags accept only one value. It is for flags that select keys, files or directories: if a second
-// value replaced the first, a command would ignore data that the user has named, and 'concord apply --prune' would even
-// delete them. For all other flags the last value is used, so that an alias can set defaults.
+// RejectRepeated makes it an error to give one of the named flags a second value. Normally the last value wins, so that a shell alias
+// can set defaults.
+//
+// Use it for flags that select keys, files or directories. A command would otherwise ignore the data that the first value names, and
+// 'concord apply --prune' would even delete it.
 func RejectRepeated(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
 		f := flags.Lookup(name)
@@ -20,7 +22,7 @@ func RejectRepeated(flags *pflag.FlagSet, names ...string) {
 // the flag. The message omits the values, because a URL can contain a password.
 var ErrRepeated = errors.New("accepts only one value, but has two different values; nothing was done")
 
-// singleValue is a flag value that cannot be replaced with a different value.
+// singleValue wraps a command-line flag, so that giving the flag twice with different values is an error.
 type singleValue struct {
 	pflag.Value
 	flag *pflag.Flag

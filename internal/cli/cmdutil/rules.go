@@ -42,8 +42,8 @@ func PrintViolations(w io.Writer, all []kv.Violation) {
 	}
 }
 
-// WarnOfViolations prints the violations that writes cause in schemas that only warn. Violations of other schemas need no warning, because
-// the cluster rejects those writes.
+// WarnOfViolations prints a warning if the given writes violate a schema that is not enforced. Enforced schemas need no warning,
+// because the cluster rejects the writes.
 func (env *Env) WarnOfViolations(ctx context.Context, s kv.KV, writes []kv.Op) {
 	if all := Violations(ctx, s, writes); len(all) > 0 && all[0].Warn {
 		PrintViolations(env.Err, all)

@@ -15,8 +15,8 @@ type Streams struct {
 	Out, Err io.Writer
 }
 
-// OpenInput opens a file that the user has named, and returns a function that closes it. The file can be
-// a named pipe: a signal ends the process while it waits for the writer or for data.
+// OpenInput opens a file that the user has named, and returns a function that closes it. Opening or reading a named pipe can block. A
+// signal ends the process during such a wait.
 func OpenInput(path string) (in io.Reader, closeFile func() error, err error) {
 	defer childprocess.ExitOnSignal(nil)()
 	f, err := os.Open(path)

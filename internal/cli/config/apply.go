@@ -163,8 +163,8 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		if o.check || o.dryRun {
 			return o.judgePlan(ctx, env, s, p)
 		}
-		// Check the programs that read the configuration even if no key changes. Suppose that they have rejected a change, which has failed
-		// a CI pipeline. Without this check, a second run of that pipeline would succeed.
+		// Even if no key changes, check that the applications have accepted the configuration. Otherwise, a CI pipeline that failed
+		// because of a rejected configuration would pass when it is simply run again.
 		readers, err := startRollout(ctx, env, s, o, p)
 		return cmp.Or(err, readers.await(ctx, p, 0))
 	})

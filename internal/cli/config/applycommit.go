@@ -60,9 +60,10 @@ func isTooLarge(err error) bool {
 	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
 }
 
-// commitChecked commits the changes of a plan that checkSchemas has accepted. It repeats the schema check after a confirmation prompt, and
-// whenever another client changes the checked keys before the commit. These keys may keep changing, or be too many for one transaction. It
-// then prints a note, and commits without requiring that they are unchanged.
+// commitChecked commits a plan that has passed schema validation, on condition that the validated keys have not changed. If they have,
+// it validates again and retries. It also validates again after a confirmation prompt.
+//
+// If the keys keep changing, or are too many for one transaction, it commits without the condition and prints a note.
 func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (revision kv.Revision, err error) {
@@ -94,8 +95,8 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 	}
 }
 
-// checkAgain plans the changes again for the current keys, and repeats checkSchemas. It returns an error if the new plan conflicts with the
-// parameter shown, the plan that the user has seen.
+// checkAgain computes a new plan from the current keys, and checks it against the schemas. The last argument is the plan that the user
+// has already seen. It is an error if the two plans conflict.
 func checkAgain(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (*apply.Plan, error) {

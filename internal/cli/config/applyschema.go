@@ -40,8 +40,8 @@ func (o *applyOptions) loadSchema(ctx context.Context, env *cmdutil.Env, c *clie
 	return err
 }
 
-// prepareSchema stores the current schema again if the cluster has no reserved key for it yet (see package schemakey). Storing it creates
-// that key, from which 'concord undo' can later restore this schema.
+// prepareSchema ensures that 'concord undo' can restore the current schema later. An undo needs the schema to be stored as a key; see
+// package schemakey. If that key is missing, prepareSchema creates it by setting the same schema again.
 func (o *applyOptions) prepareSchema(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	if !p.SchemaLacksKey {
 		return nil

@@ -20,18 +20,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// rollout waits until the programs that read the configuration (the readers) have accepted or rejected a change. It implements --wait and
-// --undo-if. A nil rollout waits for nothing.
+// rollout waits until the applications have accepted or rejected a change of their configuration. It implements the flags --wait and
+// --undo-if. A nil rollout does not wait.
 type rollout struct {
 	env    *cmdutil.Env
 	client *client.Client
 	*applyOptions
-	// readers contains the programs that read the configuration. The list is requested from the cluster just before the change is written,
-	// and is updated afterwards. A program that the cluster no longer lists remains here, because the configuration change itself may have
-	// made it exit.
+	// readers lists the applications that read the configuration. It is fetched just before the change is written, and updated
+	// afterwards. An application that disappears stays in the list, because the change may have made it exit.
 	readers []seenReader
-	// unproven is true if one of the programs that --undo-if selects has not accepted the previous configuration, which was stored before
-	// this change.
+	// unproven is true if the previous configuration is not known to work, so an undo may not help. This means that an application
+	// named by --undo-if has not accepted that configuration.
 	unproven bool
 }
 
@@ -47,7 +46,7 @@ func (r *seenReader) label() string {
 	return fmt.Sprintf("%s (%s)", name, r.Instance)
 }
 
-// newRollout lists the readers, and fails if --undo-if selects none of them.
+// newRollout looks up the applications that read the configuration. It fails if --undo-if is set but matches none of them.
 func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions) (*rollout, error) {
 	r := &rollout{env: env, client: c, applyOptions: o}
 	if err := r.refresh(ctx); err != nil {
@@ -60,9 +59,11 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 	return r, nil
 }
 
-// startRollout prepares --wait, and must be called before the configuration change is written. It lists the programs that read the
-// configuration. It then waits until the programs that --undo-if selects have accepted or rejected the previous change, because an undo
-// would restore that configuration. It returns nil without --wait.
+// startRollout finds the applications that --wait must wait for. Without --wait, it returns nil. Call it before writing the new
+// configuration.
+//
+// With --undo-if, the current configuration may be restored later. So startRollout first waits until the applications selected by
+// --undo-if have accepted or rejected the current configuration.
 func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
 	if o.wait == 0 {
 		return nil, nil
@@ -84,8 +85,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	// A program has not accepted the previous configuration change, so the author of that change may be about to undo it. Wait briefly to
-	// let that undo happen first, because it would fail once this command has written the keys.
+	// An application has not accepted the previous change of these keys, so someone may be about to undo that change. Give that undo a
+	// moment to run. It would fail once this command has written the keys.
 	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
@@ -162,9 +163,9 @@ func (v *verdicts) final() bool {
 	return decided || v.undo
 }
 
-// judgePlan determines which of the programs that read the changed keys have accepted or rejected the change. If no key has changed, it
-// uses all keys of the plan. Programs that read only other keys are ignored, because they can be healthy while the program that reads the
-// changed keys is down.
+// judgePlan determines which applications have accepted or rejected the configuration change p. It considers only those that read a
+// changed key. The others prove nothing: they can be healthy while the affected application is down. If p has changed nothing, all
+// applications that read a key of p count.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
 	if len(changed) == 0 {
@@ -205,8 +206,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// The program has accepted the change only if it reports no rejected revision. A program can report both a rejected revision and a
-		// higher accepted one. The accepted revision is then left over from an earlier cluster, and proves nothing.
+		// Count the change as accepted only if the application reports no rejection. If it has rejected a lower revision than it has
+		// accepted, reader.Revision is stale and comes from an earlier cluster.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.addRunning(&reader, versions)
 			continue
@@ -225,8 +226,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 	return v
 }
 
-// hasSuccessor reports whether a program that has disappeared (the parameter gone) runs again on the same host, for example after a
-// restart. The new process must have accepted the configuration at the given revision or a later one.
+// hasSuccessor reports whether an application whose process has disappeared was restarted on the same host. The new process counts only
+// if its configuration has at least the given revision.
 func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	host, _, _ := strings.Cut(gone.Instance, ",")
 	return slices.ContainsFunc(r.readers, func(s seenReader) bool {
@@ -234,8 +235,8 @@ func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	})
 }
 
-// await waits until the programs that read the keys of p have accepted or rejected them. written is the revision at which p was
-// committed, or 0 if p had no changes.
+// await waits until the applications have accepted or rejected the new configuration in p. The last argument is the revision at which p
+// was committed, or 0 if p changed nothing.
 func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision) error {
 	if r == nil {
 		return nil

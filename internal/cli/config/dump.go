@@ -129,8 +129,8 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 		for i := range res.KVs {
 			k := &res.KVs[i]
-			// A dump into a directory also includes the keys that represent Consul folders, so that 'concord
-			// apply' can manage and prune them.
+			// Consul represents each folder by a key of its own. A dump into a directory includes such keys, so that 'concord apply'
+			// can manage and delete them.
 			adoptable := dir != "" && keyclass.Of(k) == "" && len(k.Key) > len(r.Prefix)
 			if !adoptable && !keyclass.IsSetting(string(r.Prefix), k) {
 				omitted = append(omitted, output.Printable(k.Key))
@@ -190,7 +190,7 @@ func printFile(printer *cmdutil.Printer, entries []configfile.Entry, typed bool)
 	return err
 }
 
-// namelessError returns the error for a key that is equal to the prefix.
+// namelessError reports that a key cannot be dumped to a file. The key equals --prefix, so its file name would be empty.
 func namelessError(k *kv.KeyValue) error {
 	return clierr.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", output.Printable(k.Key)),
 		"Use a shorter --prefix, or the format jsonl.")

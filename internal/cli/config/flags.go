@@ -56,7 +56,7 @@ func (f *accessFlags) parse() (a atomicfile.Access, err error) {
 	return a, nil
 }
 
-// ownerID returns the number of a user or group, or nil for an empty name.
+// ownerID converts the name of an operating system user or group to its UID or GID. It returns nil for an empty name.
 func ownerID[T any](name string, lookup func(string) (T, error), id func(T) string) (*int, error) {
 	if name == "" {
 		return nil, nil

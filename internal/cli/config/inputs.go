@@ -55,8 +55,8 @@ func (in *inputs) selectors() (all []configfile.Selector) {
 	return all
 }
 
-// read returns the merged content of all inputs. An empty input is an error if it comes from a pipe or if --prune would delete keys,
-// because it can be the output of a failed command.
+// read returns the merged content of all inputs. An empty input may be the output of a failed command. It is therefore rejected if it
+// comes from a pipe, or if --prune would delete keys.
 func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error) {
 	if err := in.check(); err != nil {
 		return nil, err
@@ -143,9 +143,9 @@ func (in *inputs) selectDocuments(
 		"Nothing was written. --document base selects those without a profile; add others with --document NAME=VALUE or --document NUMBER.")
 }
 
-// warnOfSelection warns if --document selects other documents of a file than the Spring framework would. It warns of a selected document
-// that belongs to another Spring profile, of an unselected document without a profile, and of a document with a profile expression such as
-// "prod | qa".
+// warnOfSelection warns if --document picks different documents from a multi-document file than the Spring framework would. There are
+// three cases. A selected document belongs to another Spring profile. A document without a profile is not selected. Or a document has a
+// profile expression, such as "prod | qa".
 func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selected []configfile.Document) {
 	used := map[int]bool{} // by line
 	for _, d := range selected {

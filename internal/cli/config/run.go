@@ -141,7 +141,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		fmt.Fprintln(env.Err,
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
-	// Print only a note instead of returning an error, because {} in the command can be JSON rather than the placeholder for a path.
+	// Without --files, {} is not replaced by a path. Print a note, but do not fail, because the user may mean an empty JSON object.
 	if o.files == "" && strings.Contains(o.checkCommand, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
 	}
@@ -178,7 +178,8 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	})
 }
 
-// runner runs a program with the keys of its prefixes.
+// runner implements 'concord run'. It starts a child process, and passes it the keys under the selected prefixes as environment
+// variables or files.
 type runner struct {
 	profile []string // variables that select the cluster of this command
 	std     cmdutil.Streams
@@ -194,16 +195,17 @@ type runner struct {
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
-	// previous is the configuration to use if the program fails with the current one, or nil. mayUseCache is true during the first start of
-	// the program. There is no previous configuration at that time, so the one in the cache file is used instead.
+	// These fields select the fallback if the child process fails with the current configuration. Normally, the fallback is the
+	// previous configuration, which can be nil. During the child's first start, mayUseCache is true, and the fallback comes from the
+	// cache file.
 	previous    []configfile.Entry
 	mayUseCache bool
-	// failed contains the last values with which the program has failed, and failure the cause.
+	// These fields hold the last configuration with which the child process has failed, and the resulting error.
 	failed   map[string]string
 	failure  error
 	restarts bool // the running process must end for new values
-	// wasChanged is true once the running program has received changed values. From then on, an early exit of
-	// the program counts as a failure, even with the exit code 0.
+	// wasChanged is true once the child process was restarted or signaled because of new values. If the child exits soon after such a
+	// change, this counts as a failure, even with the exit code 0.
 	wasChanged bool
 	loop       *reload.Loop
 	// revision and cluster are the revision and the cluster ID at which the keys were last read.
@@ -211,8 +213,8 @@ type runner struct {
 	cluster  kv.ClusterID
 	// emptyPrefixes had no keys at the last read.
 	emptyPrefixes []string
-	// nameless contains the values of --prefix that were themselves stored as keys at the last read. Such a key has an empty name after the
-	// prefix is removed, so it cannot become a variable or a file.
+	// nameless lists the keys that are equal to a --prefix, as of the last read. Variables and files are named after the part of a key
+	// that follows the prefix. For these keys, that name would be empty.
 	nameless []string
 	// overridden contains the keys of the last read whose values a later prefix replaces with other values.
 	overridden []kv.KeyValue
@@ -235,7 +237,8 @@ func (r *runner) notePrefixes() {
 	}
 }
 
-// received returns the values that the program receives for entries. The map key is the name of the variable or file.
+// received returns the configuration as the child process sees it: a map from the name of each environment variable or file to its
+// value.
 func (r *runner) received(entries []configfile.Entry) map[string]string {
 	values := map[string]string{}
 	for _, e := range entries {
@@ -251,8 +254,8 @@ func (r *runner) nameOf(e configfile.Entry) string {
 	return variableName(e.Key)
 }
 
-// environment converts entries to sorted environment variables. With --files, it only checks that
-// the keys are valid file names.
+// environment converts the configuration entries to a sorted list of environment variables. With --files, it returns no variables, and
+// only checks that each key can be used as a file name.
 func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	if r.files != "" {
 		names, err := r.dir.Names(entries)
@@ -289,8 +292,8 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	return env, nil
 }
 
-// prepareFiles handles new values for --files while the program still runs. With --signal, it switches to the new files. Otherwise it only
-// checks that the disk has space for them, so that the program is not restarted if the disk is full.
+// prepareFiles prepares new configuration files (--files) while the child process still runs. With --signal, it installs them at once.
+// Without --signal, the child must be restarted first. prepareFiles then only checks the disk space, to avoid a useless restart.
 func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) error {
 	switch {
 	case r.files == "":

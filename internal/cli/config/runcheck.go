@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
-// loadFirst sets the configuration for the first start of the program, from the cluster or else from the cache.
+// loadFirst loads the configuration for the first start of the child process. It reads from the cluster, and falls back to the cache
+// file.
 func (r *runner) loadFirst(ctx context.Context) error {
 	limited, cancel := r.cache.Limit(ctx)
 	defer cancel()
@@ -33,8 +34,8 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	return r.loadCached(ctx, err)
 }
 
-// loadOld returns to the previous configuration after the program has failed with the current one. If this was the first start of the
-// program, loadOld loads the configuration from the cache file instead. It returns an error if there is no older configuration.
+// loadOld goes back to the previous configuration after the child process has failed. After the child's first start there is no
+// previous one, so loadOld tries the cache file. It returns an error if no older configuration exists.
 func (r *runner) loadOld(ctx context.Context, cause error) error {
 	previous, mayUseCache := r.previous, r.mayUseCache
 	r.previous, r.mayUseCache = nil, false
@@ -62,7 +63,8 @@ func (r *runner) loadCached(ctx context.Context, cause error) error {
 	})
 }
 
-// runCheck returns an error unless the program can receive the entries and the command of --check accepts them.
+// runCheck validates a configuration before the child process receives it. The entries must be valid as environment variables or files.
+// If --check names a command, that command must also succeed.
 func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error {
 	variables, err := r.environment(entries)
 	if err != nil || r.checkCommand == "" {
@@ -77,8 +79,8 @@ func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}
 		defer os.RemoveAll(private)
-		// The mode 0711 lets other users enter this directory, because the command of --check may run as any user that --owner and --mode
-		// permit. Other users cannot list the directory, so they cannot discover the subdirectory with the random name.
+		// The files go into a subdirectory with a secret random name. The --check command must reach them, and may run as another user
+		// (see --owner and --mode). Mode 0711 allows this, but keeps other users from listing the secret name.
 		if err := os.Chmod(private, 0o711); err != nil {
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}

@@ -93,8 +93,9 @@ func namelessText(key string) string {
 		output.Printable([]byte(key)))
 }
 
-// merge combines the entries of all prefixes; a later prefix takes precedence. With --files, a file can replace a directory
-// of an earlier prefix, and a directory can replace a file. Variables have no such conflict: TLS and TLS_CERT can both exist.
+// merge combines the configuration entries from all --prefix flags; a later prefix takes precedence. With --files, "tls" cannot be both
+// a file and a directory. So the key "tls" replaces "tls/cert" from an earlier prefix, and vice versa. As the environment variables TLS
+// and TLS_CERT, both are kept.
 func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err error) {
 	if r.files != "" {
 		entries, _, err = configfile.Merge(all...)
@@ -110,5 +111,5 @@ func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err 
 	return entries, nil
 }
 
-// prefixOf returns the prefix of an entry from [runner.read].
+// prefixOf returns the key prefix under which [runner.read] has found the entry e.
 func prefixOf(e configfile.Entry) string { return strings.TrimSuffix(e.Source, e.Key) }

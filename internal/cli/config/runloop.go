@@ -20,8 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// defaultSettle is used if --settle is not set. The program must run for this long before its configuration is saved in the cache and
-// reported to the cluster as accepted.
+// defaultSettle applies if --settle is not set. A configuration counts as good after the child process has run with it for this long.
+// It is then cached, and reported to the cluster as accepted.
 const defaultSettle = 3 * time.Second
 
 // The reasons that this process reports to the cluster when it rejects a configuration change. They are fixed texts, because the actual
@@ -64,8 +64,8 @@ func (r *runner) run(ctx context.Context) error {
 		if err == nil {
 			again, err = r.runOnce(ctx, env)
 		} else {
-			// The disk can become full after prepareFiles has checked its free space. Retry the same configuration values only once,
-			// because each attempt restarts the program.
+			// The configuration files for the child process could not be written. For example, the disk may have just become full.
+			// Retry the same configuration only once, because each attempt restarts the child.
 			if values := r.received(r.entries); !maps.Equal(values, unwritten) {
 				unwritten = values
 				r.keys.SetChanged()
@@ -126,8 +126,8 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	return false, clierr.Exit(status.Code)
 }
 
-// supervise runs the program, and runs r.loop at the same time. It stops the program if new values require
-// a restart, or if the program does not become ready.
+// supervise runs the child process, and follows configuration changes in the meantime. It stops the child if a change requires a
+// restart, or if the child does not become ready.
 func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.Status, notReady, _ error) {
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
@@ -152,8 +152,8 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	return status, notReady, err
 }
 
-// returnToOld returns to the old configuration after the program has failed. The failed values are not
-// tried again until the keys change. cause is reported to the cluster, so it must not contain values.
+// returnToOld goes back to the old configuration after the child process has failed. The new configuration is not tried again until a
+// key changes. The given error is sent to the cluster, so it must not contain configuration values.
 func (r *runner) returnToOld(ctx context.Context, cause error) error {
 	r.failed, r.failure = r.received(r.entries), cause
 	r.loop.Reject(cause.Error())
@@ -164,7 +164,7 @@ func (r *runner) returnToOld(ctx context.Context, cause error) error {
 	return nil
 }
 
-// update reads the keys, and passes valid new values to the program.
+// update reads the configuration from the store. If it has changed and is valid, update passes it to the child process.
 func (r *runner) update(ctx context.Context) (result reload.Result) {
 	entries, snapshot, err := r.read(ctx)
 	if err != nil && kv.CodeOf(err) == kv.Unavailable { // cmdutil.ReportOutages reports it

@@ -20,8 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// compiledSchema is a schema with its parsed rules. It checks all keys of a prefix together, and uses the
-// types that the values have in their input file.
+// compiledSchema is a schema with its parsed rules. It validates all keys of a prefix as one document. Each value keeps the type from
+// its input file, such as string or number.
 type compiledSchema struct {
 	kv.Schema
 	rules *keyschema.Schema
@@ -74,7 +74,7 @@ func (s *compiledSchema) violations(d keyschema.Document) (all []kv.Violation) {
 	return all
 }
 
-// planCheck checks the result of an apply against the schemas.
+// planCheck checks whether the keys would match their schemas after 'concord apply' has written its planned changes.
 type planCheck struct {
 	notes  io.Writer
 	client *client.Client
@@ -85,8 +85,8 @@ type planCheck struct {
 	own    map[string]bool // the keys in the files, and those that the plan deletes
 }
 
-// checkSchemas prints the violations that the keys would have after the plan. It returns an error if a violation prevents
-// the plan. It also makes the plan conditional: the plan fails if a key that the check has read changes before the commit.
+// checkSchemas validates the planned changes p against the schemas, and prints the violations. It returns an error if a violation
+// forbids the changes. It also adds conditions to p, so that the commit fails if a validated key changes in the meantime.
 func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
 	schemas, err := c.Schemas(ctx)
 	if errors.Is(err, client.ErrOnlyHTTP2) {
@@ -132,8 +132,8 @@ func reportViolations(notes io.Writer, all []kv.Violation) error {
 	return nil
 }
 
-// rehearse asks a member to check the writes without executing them, because only a member knows the permissions of the caller.
-// It returns the error with which the member would refuse the writes, and the violations that the member would enforce.
+// rehearse asks a member for a dry run of the writes, because only a member knows the caller's permissions. It returns the schema
+// violations that would block the writes. Any other reason for a refusal is returned as an error.
 func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []kv.Op) ([]kv.Violation, error) {
 	violations, err := c.CheckWrites(ctx, writes)
 	cannotCheck := isTooLarge(err) || cannotAsk(err) // CheckWrites has a lower size limit than a transaction

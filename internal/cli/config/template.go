@@ -177,7 +177,8 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+
 			"for CRLF, end a line with {{ \"\\r\" }}\n", source)
 	}
-	// --reload receives {} unchanged, because the braces can be JSON, for example for curl.
+	// The placeholder {} for the file name works only in --check. It is not replaced in --reload, where {} could be JSON, as in "curl
+	// -d {}".
 	if strings.Contains(o.reload, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for the file only in --check; the command of --reload receives it unchanged")
 	}
@@ -230,9 +231,9 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 	return r.reloadAndSave(ctx)
 }
 
-// update renders the template with the keys that the function read provides, and writes the output file. If this fails and no update has
-// succeeded yet, it renders the values in the cache file instead. rejected is true if the output for the cluster's values has failed the
-// command of --check, or could not be written.
+// update reads the keys through the callback, renders the template, and writes the output file. At startup, it falls back to the cached
+// keys if this fails. The boolean result is true if rendering the live keys succeeded, but the --check command or the file write
+// failed.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
 	fallback := r.cache
@@ -293,7 +294,8 @@ func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	loop.Quiet, loop.MaxQuiet, r.usesCached = r.wait, r.maxWait, loop.AlsoReads
 	loop.Update = func(ctx context.Context) (result reload.Result) {
 		result, failure = r.attempt(ctx, keys)
-		// Start the outage reports after the first successful read. Until then, each failed read reports its own error.
+		// After the first successful read, start the background check that warns about cluster outages. Before that, each failed read
+		// reports its own error.
 		if result.Keys != nil && stopReports == nil {
 			if named := keymirror.NewSnapshot(s); result.Reason != "" && r.report != "" {
 				r.template.ReadNamed(ctx, named)
@@ -336,8 +338,7 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 	case err != nil:
 		problem = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 	}
-	// Run the command of --reload, if it is still due, even if this update of the output file has failed. The program that reads the file
-	// may not have loaded its last good version yet.
+	// Run a pending --reload command even if this update has failed. The application may not have loaded the last good output file yet.
 	if failure := r.reloadAndSave(ctx); failure != nil {
 		problem, result.Repeat, result.Reason = errors.Join(problem, failure), true, cmp.Or(result.Reason, "the command of --reload has failed")
 	}
@@ -350,7 +351,8 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 	return result, err
 }
 
-// withoutTemporaryName returns the message of err without a path that is different for each attempt.
+// withoutTemporaryName returns the message of err, with the path of a temporary file replaced by "the new file". Repeated failures then
+// have the same message.
 func withoutTemporaryName(err error) string {
 	if path := (*fs.PathError)(nil); errors.As(err, &path) && strings.HasSuffix(path.Path, ".tmp") {
 		return strings.ReplaceAll(err.Error(), path.Path, "the new file")

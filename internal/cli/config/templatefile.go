@@ -43,13 +43,13 @@ func (r *renderer) claim() error {
 		return fmt.Errorf("%s is %w: a running 'concord template' writes it with another template, other flags or other environment variables",
 			r.file.Path, err)
 	}
-	// Ignore all other errors from reserving the output file. The file may be up to date and need no write. If it does need one, that write
-	// reports the problem.
+	// Ignore other errors from locking the output file. The file may already be up to date. If it must be written, that write reports
+	// the problem.
 	return nil
 }
 
-// awaitTurn waits for the lock that serializes the processes that write the output file; see [keyfiles.FileClaim.AwaitTurn]. Call it before
-// reading the keys for [renderer.install], so that old values cannot overwrite newer ones.
+// awaitTurn locks the output file against other processes; see [keyfiles.FileClaim.AwaitTurn]. Take this lock before reading the keys
+// for [renderer.install]. Otherwise a slow process could overwrite the file with old values.
 func (r *renderer) awaitTurn(ctx context.Context) (end func()) {
 	_ = r.claim() // the directory can be new; install reports an error
 	limited, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -84,8 +84,8 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 		return f.Close()
 	})
 	if err == nil && !changed && r.cache != nil && (!r.started || !bytes.Equal(output, r.accepted)) {
-		// The output file is unchanged, but another command may have written it without --check. Run the command of --check before the
-		// values are saved in the cache file.
+		// The output file is already up to date, but another process may have written it without validation. Run the user's --check
+		// command anyway, because only validated values may be saved in the cache file.
 		var target string
 		if target, _, err = r.file.Target(); err == nil {
 			err = r.runCheck(ctx, target)
@@ -114,8 +114,8 @@ func (r *renderer) hasOther(output []byte) bool {
 	return len(content) > 0 && !bytes.Equal(content, output)
 }
 
-// reloadAndSave runs the command of --reload if it is still due, and then saves the keys that the template has used in the cache file. It
-// does not save them if another command has replaced the output file in the meantime.
+// reloadAndSave runs the --reload command if a reload is pending. It then updates the cache file with the keys that the template has
+// read. It skips this update if another process has replaced the output file.
 func (r *renderer) reloadAndSave(ctx context.Context) error {
 	if err := r.reloadIfPending(ctx); err != nil {
 		return err
@@ -180,14 +180,14 @@ func (r *renderer) runCheck(ctx context.Context, path string) error {
 	return cmp.Or(r.runCommand(ctx, "--check", withPath(r.check, path)), ctx.Err())
 }
 
-// runCommand runs the shell command of a flag. Its output goes to standard error, because --dry-run prints the file. If the command starts
-// a daemon, the daemon keeps running.
+// runCommand runs the shell command that the user gave in --check or --reload. Its output goes to standard error, because --dry-run
+// uses standard output for the rendered template. If the command starts a daemon, the daemon keeps running.
 func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
 		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
-		// Raise ends this process if Ctrl-C has ended the command. Do not call it for --check, because this process could then exit before
-		// it has deleted the temporary file for the check.
+		// If Ctrl-C has ended the child process, status.Raise ends this process too. Skip this for --check, because this process must
+		// still delete the temporary file that was checked.
 		if flag == "--reload" {
 			status.Raise()
 		}

@@ -46,8 +46,8 @@ func warnOfVariables(w io.Writer, entries []configfile.Entry) {
 // maxCompared limits the number of stored keys whose names [similarKeys] reads.
 const maxCompared = 10_000
 
-// similarKeys returns the stored keys that map to the same environment variable name as one of the entries, but are not part of the plan p.
-// It ignores errors such as a missing permission, because the result is only for a warning.
+// similarKeys finds stored keys that would get the same environment variable name as one of the entries. It skips keys that are part of
+// the plan p. Errors are ignored, because the result is used only for a warning.
 func similarKeys(ctx context.Context, s kv.KV, prefix string, entries []configfile.Entry, p *apply.Plan) (similar []configfile.Entry) {
 	if prefix == "" || len(p.Changes) == 0 { // 'concord run' needs a prefix
 		return nil

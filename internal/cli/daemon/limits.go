@@ -35,7 +35,7 @@ const (
 	DefaultMemoryLimit = "75%"
 )
 
-// Check validates the settings, and computes the fields memory, rate and burst.
+// Check validates the settings. It also computes the memory limit (l.memory) and the rate limit (l.rate and l.burst) from them.
 func (l *Limits) Check() error {
 	for flag, n := range map[string]int{
 		"--max-connections": l.Connections, "--max-connections-per-address": l.PerAddress,
@@ -74,7 +74,8 @@ func (l *Limits) checkRate() error {
 	return nil
 }
 
-// checkMemory parses the memory limit and sets the field memory. root is the root of the file system.
+// checkMemory converts the value of --memory-limit to bytes, and stores it in l.memory. For a percentage, it reads the amount of
+// available memory from the given root file system.
 func (l *Limits) checkMemory(root fs.FS) error {
 	l.memory = 0
 	if l.Memory == "off" || l.Memory == "0" || l.Memory == "" {

@@ -135,8 +135,8 @@ var LogFormats = map[string]HandlerFunc{
 	"json": func(w io.Writer, o *slog.HandlerOptions) slog.Handler { return slog.NewJSONHandler(w, o) },
 }
 
-// NewMemberLogger returns a logger that writes to all outputs. Reports about lost lines have the
-// same format as other lines.
+// NewMemberLogger returns a logger that writes to all outputs. If an output is a [LogWriter], its warnings about dropped log lines also
+// use the given format.
 func NewMemberLogger(format HandlerFunc, opts *slog.HandlerOptions, outputs ...io.Writer) *slog.Logger {
 	for _, out := range outputs {
 		if w, ok := out.(*LogWriter); ok {

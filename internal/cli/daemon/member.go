@@ -77,7 +77,8 @@ func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error)
 	return wasReady, err
 }
 
-// startTraces makes the member and its server create spans, if a collector is configured. flush sends the remaining ones.
+// startTraces enables tracing for the member and its server, if a trace collector is configured. Call the returned function at
+// shutdown, to send the remaining spans.
 func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
 	if m.Traces == nil || !m.Traces.Enabled() {
 		return func() {}, nil
@@ -102,7 +103,8 @@ func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
 // [member.WithRelease]. 'concord pod run' sets it.
 const ReleaseVariable = "POD_RELEASE_DOMAIN"
 
-// open opens the member and waits for it. Meanwhile, health checks and systemd receive the reason why it is not ready.
+// open starts the member and waits until it is ready. Meanwhile, the health endpoints and the systemd status show what the member is
+// waiting for.
 func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	starting := server.NewStarting(m.Server)
 	defer starting.Stop()
@@ -120,7 +122,8 @@ func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	return node, nil
 }
 
-// ServeNotReady logs a reason, and responds with it to health checks and to systemd until ctx ends. It closes the listeners.
+// ServeNotReady reports "not ready" to health checks and to systemd until ctx ends. It includes the given reason, and logs it. It
+// closes the listeners before it returns.
 func ServeNotReady(ctx context.Context, sd *Systemd, cfg server.Config, reason string) {
 	defer closeListeners(cfg)
 	health := server.NewStarting(cfg)

@@ -40,9 +40,8 @@ func TuneRuntime() {
 }
 
 const (
-	// The heap limit is normally updated once per heapLimitInterval. Stored data can grow by
-	// maxStateGrowth bytes per second, so updates are more frequent when little memory is free. The
-	// shortest interval is minHeapLimitInterval.
+	// heapLimitInterval is the normal time between two updates of Go's heap limit. If little memory is free, the time shrinks, down to
+	// minHeapLimitInterval. The calculation assumes that the stored data grows by at most maxStateGrowth bytes per second.
 	heapLimitInterval    = time.Second
 	minHeapLimitInterval = 10 * time.Millisecond
 	maxStateGrowth       = 1 << 30
@@ -54,10 +53,8 @@ const (
 	heapLimitStep = 64
 )
 
-// AdjustHeapLimit updates the heap limit (the soft memory limit of the Go runtime) and GOGC until
-// ctx ends. The heap limit is the parameter limit minus the size of the stored data, which the
-// function stateBytes returns. If GOMEMLIMIT is set in the environment, AdjustHeapLimit does
-// nothing.
+// AdjustHeapLimit keeps tuning Go's soft memory limit and GOGC until ctx ends. Go's limit is the given limit minus stateBytes(), the
+// size of the stored data. AdjustHeapLimit does nothing if the environment sets GOMEMLIMIT.
 func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) {
 	if limit <= 0 || os.Getenv("GOMEMLIMIT") != "" {
 		return
@@ -95,8 +92,8 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	}
 }
 
-// nextHeapLimit returns the time until the next update of the heap limit. margin is the number of
-// bytes that remain until the process uses 125% of its memory limit.
+// nextHeapLimit returns how long to wait before the heap limit is updated again. A smaller margin gives a shorter wait. The margin is
+// 125% of the memory limit minus the current use, in bytes.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }
@@ -113,9 +110,11 @@ func runtimeBytes() int64 {
 // costly, because each collection shrinks the stacks of idle goroutines, which must then grow again.
 const minGarbage = 30 << 20
 
-// gcPercentFor returns the lowest value of GOGC at which the garbage collector uses little CPU time. The parameter scanned is the number of
-// bytes that a collection scans, and determines its cost; buffers of large responses are not scanned. The parameter allocated is the number
-// of bytes allocated in the last second. It matters because one collection per second also counts as little CPU time.
+// gcPercentFor returns the lowest GOGC value at which garbage collection needs little CPU time. The more bytes a collection scans, the
+// higher GOGC must be. One collection per second counts as cheap.
+//
+// The arguments are in bytes: the memory in use, the part that a collection scans, and the last second's allocations. Buffers of large
+// responses are not scanned.
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {

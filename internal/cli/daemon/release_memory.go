@@ -37,13 +37,12 @@ func ReleaseIdleMemory(ctx context.Context) {
 	}
 }
 
-// idleDetector detects when a busy process becomes idle. Both fields store the total number of bytes that the process had allocated at a
-// call of loadEnded. The first field is from the latest call, and the second from the latest call that returned true.
+// idleDetector detects when a busy process becomes idle. It watches the counter of allocated bytes. atLastCall is the counter's value
+// at the previous check. atLastEnd is its value at the end of the last busy period.
 type idleDetector struct{ atLastCall, atLastEnd uint64 }
 
-// loadEnded reports whether the process has become idle after it has allocated a lot of memory. The
-// required amount grows with the live heap, because the garbage collection of a larger heap takes
-// more time.
+// loadEnded reports whether the process has become idle after it has allocated a lot of memory. "A lot" means at least minReleaseBytes,
+// and at least the size of the live heap. The second threshold exists because a larger heap takes longer to collect.
 func (d *idleDetector) loadEnded(allocated, live uint64) bool {
 	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
 	d.atLastCall = allocated

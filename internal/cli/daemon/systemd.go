@@ -85,8 +85,7 @@ func (s *Systemd) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	hangup, restore := make(chan os.Signal, 1), func() {}
 	if !term.IsTerminal(int(os.Stdin.Fd())) { // a closed terminal still ends the process
 		signal.Notify(hangup, syscall.SIGHUP)
-		// From now on, SIGHUP requests a reload of the settings. Before this point, SIGHUP terminates the commands 'concord
-		// init --start' and 'concord join'.
+		// 'concord init --start' and 'concord join' exit on SIGHUP. Turn that off, because SIGHUP now means "reload the settings".
 		restore = childprocess.ReleaseHangup()
 	}
 	go func() {
@@ -160,8 +159,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 }
 
-// operatorChecks are the checks of /readyz whose failure only an operator can repair. The member reports a completed start to systemd even
-// if these checks fail, and also if it is in conflict with another cluster. Otherwise 'systemctl start' would never return.
+// operatorChecks lists the checks of /readyz that keep failing until an operator acts. The member tells systemd that it has started
+// even if they fail. Otherwise 'systemctl start' would never return. A conflict with another cluster is treated in the same way.
 var operatorChecks = []string{"memory", "disk_space"}
 
 func failedCheck(err error, names ...string) bool {

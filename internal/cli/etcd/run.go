@@ -105,7 +105,7 @@ func etcdLimits() (l daemon.Limits, err error) {
 	return l, l.Check()
 }
 
-// etcdCluster adds the values of --strict-reconfig-check and --max-learners to a Node.
+// etcdCluster wraps a Node, and provides the values of etcd's flags --strict-reconfig-check and --max-learners.
 type etcdCluster struct {
 	*concord.Node
 	values etcdValues

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 )
 
-// Policy defines how a command treats a flag that is set to an empty value or to 0, which looks like an omitted flag.
+// Policy defines what a command does if the user explicitly sets a flag to "" or 0. Without a check, such a flag would look as if it
+// were not set.
 type Policy string
 
 // The policies.

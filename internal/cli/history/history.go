@@ -70,7 +70,7 @@ type recordList struct {
 	limit, revision flagvalue.NonNegative
 	author, series  string
 	all             bool
-	// omitted prints a line about those keys of the history record r that the text output does not show.
+	// omitted is a callback that prints a note such as "5 more keys". It is called if the history record r has too many keys to show.
 	omitted func(r *kv.HistoryRecord, text string)
 	// beforeNotes, if set, is called after the last record and before any notes are printed. It flushes buffered output.
 	beforeNotes func() error
@@ -126,8 +126,8 @@ func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err 
 	return key, end, err
 }
 
-// print prints the history records that match q as JSON or, for text output, passes them to the function text. A large record is passed in
-// several calls; continued is true in all but the first.
+// print prints the history records that match q, as JSON or as text. The callback prints the text form. It receives a large record in
+// several parts, with continued=true for all parts but the first.
 func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *kv.HistoryRecord, continued bool) error) error {
 	var all kv.HistoryPage
 	records := []wire.HistoryRecord{}
@@ -221,9 +221,9 @@ func printReserved(stderr io.Writer, hidden int) {
 	}
 }
 
-// noMatchError returns the error for a history query without results. Its code is normally NotFound. It wraps [kv.ErrHistoryGap] instead if
-// a gap in the history could hide a match. This is the case if a gap overlaps the revisions or times of the query, or covers records that
-// should still be retained.
+// noMatchError returns the error for a history query that found nothing. This is normally a NotFound error. It is [kv.ErrHistoryGap] if
+// a match could be among missing records. Records that are gone for good, such as expired ones, matter only if the query names
+// revisions or times.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")
@@ -244,8 +244,8 @@ type recordCount struct {
 	more    bool // the limit has ended the list
 }
 
-// read passes the history records that match q to emit, up to the number in --limit. In the parameter all, it stores the revision at which
-// the history was read, and the ranges of revisions that are missing from the history.
+// read calls emit for each history record that matches q, up to --limit records. It also fills in a summary: all.Revision is the
+// revision at which it read, and all.Gaps lists the missing revisions.
 func (l *recordList) read(
 	ctx context.Context, c *client.Client, q kv.HistoryQuery, all *kv.HistoryPage, emit func(r *kv.HistoryRecord, continued bool) error,
 ) (found recordCount, _ error) {

@@ -92,8 +92,8 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 	return nil
 }
 
-// nothingPurgedHint returns the hint for a purge that has found nothing. The hint also suggests a
-// compaction, because the members' memory can contain values from before the start of the history.
+// nothingPurgedHint returns advice for a user whose purge found no values in the recorded history. The advice includes a compaction,
+// because values from before the recording began may still be in memory.
 func nothingPurgedHint(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end []byte) string {
 	hint := "Check the spelling. 'concord history' lists the changes."
 	if len(end) == 0 {

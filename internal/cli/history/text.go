@@ -46,7 +46,8 @@ func sourceText(a *kv.Author) string {
 	return text
 }
 
-// noteText returns one line with the author's message and, for an undo or a continued change, the related revision. It can be empty.
+// noteText returns a one-line note about a change, such as: undo of revision 7: "wrong port". The result is empty if the change has no
+// message and refers to no other revision.
 func noteText(a *kv.Author) string {
 	var parts []string
 	if a.Reverts != 0 {
@@ -70,8 +71,8 @@ func changeText(p *cmdutil.Printer, c *kv.KeyChange) string {
 	return first + lifetimeNote(c) + "\n" + rest
 }
 
-// lifetimeNote returns a note in parentheses for a changed key, or "". The note names the class of the key (see package keyclass) and its
-// lease or TTL, and says if the key has expired.
+// lifetimeNote returns a note to print after a changed key, such as " (with TTL 30s)", or "". The note can name the key's class (such
+// as lock or queue), its lease or TTL, and its expiry.
 func lifetimeNote(c *kv.KeyChange) string {
 	var parts []string
 	if class := keyclass.OfChange(c.Prev, c.New); class != "" {

@@ -184,8 +184,8 @@ func planHint(ctx context.Context, env *cmdutil.Env, c *client.Client, r *histor
 	return err
 }
 
-// otherSources returns a hint for an undo that needs old values which are missing from the contacted member's change history. The hint says
-// where to find them: on another member, in the revisions that are not yet compacted, or in a backup.
+// otherSources returns advice for an undo that failed because the member's history lacks the old values. The advice points to another
+// member, to revisions that are not yet compacted, or to a backup.
 func otherSources(ctx context.Context, env *cmdutil.Env, c *client.Client, r *history.UndoRequest) string {
 	q := kv.HistoryQuery{Key: r.Key, End: r.End, Revisions: r.Revisions, NoChanges: true, Limit: history.MaxRevisions}
 	if r.To != 0 {

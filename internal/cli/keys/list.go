@@ -76,9 +76,9 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// ResolveLevelFlag rewrites the arguments of 'concord ls', in which --level has two meanings that the flag parser cannot distinguish. With
-// a value that names a read consistency, --level means --consistency and is left unchanged. Used as a boolean flag, it is replaced by
-// --one-level.
+// ResolveLevelFlag rewrites the arguments of 'concord ls'. Its flag --level has two meanings, which the flag parser cannot tell apart.
+//
+// "--level" and "--level=true" mean --one-level, and are renamed. "--level eventual" means --consistency, and stays unchanged.
 func ResolveLevelFlag(args []string) []string {
 	args = slices.Clone(args)
 	for i, arg := range args {

@@ -153,7 +153,8 @@ func handleEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 
 type jsonEvent struct {
 	Type string `json:"type"`
-	// Change is the event's effect on the set of matching keys: initial, enter, change or leave.
+	// Change says how the key relates to the watch's filter: it matched at the start ("initial"), begins to match ("enter"), still
+	// matches ("change"), or no longer matches ("leave").
 	Change   string               `json:"change,omitempty"`
 	Revision int64                `json:"revision"`
 	KV       output.JSONKeyValue  `json:"kv"`

@@ -49,7 +49,7 @@ type programInfo struct {
 	Program string `json:"program"`
 }
 
-// holder runs a program while this process holds a lock.
+// holder runs the user's command as a child process while this process holds a lock.
 type holder struct {
 	env     *cmdutil.Env
 	client  *client.Client
@@ -90,8 +90,8 @@ func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess
 	return childprocess.Run(h.lock.Context(), cmd, o)
 }
 
-// awaitLoss waits briefly for the cancellation of the lock's context if the lease has passed its deadline. This matters after this process
-// was suspended. Without the wait, the caller could see that the program was killed, but not yet that the lost lock is the cause.
+// awaitLoss waits up to a second for the lock's context to end, if the lease has already expired. The caller can then tell that the
+// child process was killed because the lock was lost. The context can end late if this process was suspended.
 func (h *holder) awaitLoss() {
 	if time.Now().After(h.lock.Lease().Deadline()) {
 		select {
@@ -101,8 +101,8 @@ func (h *holder) awaitLoss() {
 	}
 }
 
-// killTime returns the time at which the user's program is killed if the lease is not renewed. This
-// time lies at three quarters of the interval from [coord.Lease.Deadline] to [coord.Lease.Expires].
+// killTime returns when the user's program is killed if the lease is not renewed. The lock counts as lost at [coord.Lease.Deadline],
+// and the store can delete it at [coord.Lease.Expires]. The program gets three quarters of the time in between to exit.
 func (h *holder) killTime() time.Time {
 	deadline, expires := h.lock.Lease().Deadline(), h.lock.Lease().Expires()
 	return deadline.Add(expires.Sub(deadline) * 3 / 4)

@@ -8,8 +8,8 @@ import (
 	"regexp"
 )
 
-// envLine matches a first line such as "#!/usr/bin/env python3" or "#!/usr/bin/env -S python3 -u". A carriage return is part
-// of the name, as it is for env.
+// envLine matches a shebang line such as "#!/usr/bin/env python3" or "#!/usr/bin/env -S python3 -u", and captures the interpreter.
+// Without -S, a trailing carriage return counts as part of the interpreter's name, as it does for env(1).
 var envLine = regexp.MustCompile(`^#![ \t]*(?:/usr)?/bin/env[ \t]+(?:(\w[\w.+-]*\r?)[ \t]*\n|-S[ \t]*(\w[\w.+-]*)\s)`)
 
 // maxFirstLine is the number of bytes that Linux reads from the start of a script to find its interpreter.

@@ -19,8 +19,8 @@ import (
 
 // schedule decides whether 'concord lock --once-per' runs its program.
 type schedule struct {
-	// key is the key that stores the last run. It is not below NAME/, because etcd clients treat each key with that
-	// prefix as a holder of the lock.
+	// key is the store key that records when the user's command last ran. It must not start with the lock's name and a slash. Clients
+	// of etcd would treat such a key as a holder of the lock.
 	key    string
 	lock   string
 	period time.Duration
@@ -30,30 +30,31 @@ func newSchedule(name string, period time.Duration) schedule {
 	return schedule{name + lockkey.LastRun, name, period}
 }
 
-// lastRun records the last run of the program, and is stored in schedule.key. Its times come from the clock of the machine that ran the
-// program. Cron uses the same clock, so a difference between the clocks of the machines cancels out. The cluster time is unsuitable,
-// because it stops while there is no leader.
+// lastRun records when a command with --once-per last ran. It is stored in schedule.key.
+//
+// The times come from the local clock of the machine that ran the command. Cron uses that clock too, so a job for 03:00 records 03:00
+// even if the clock is wrong. Cluster time is unsuitable, because it stops while there is no leader.
 type lastRun struct {
 	Started time.Time `json:"started"`
-	// Period is the start of the --once-per interval for which this run of the program counts. It is later than Started if the program was
-	// started shortly before that interval.
+	// Period is the start of the --once-per interval to which this run belongs. A run may begin slightly early, so Period can be later
+	// than the field Started.
 	Period time.Time `json:"period"`
 	Host   string    `json:"host,omitempty"`
 }
 
-// maxEarly limits how long before the start of its --once-per interval a program may run. It is more than an hour, because daylight saving
-// time can shorten a day by one hour.
+// maxEarly limits the tolerance of --once-per: how much too early a run may start without being skipped. It exceeds one hour, because
+// daylight saving time can shorten a day by that much.
 const maxEarly = 2 * time.Hour
 
-// earliest returns the time from which the next run of the program is permitted. This is slightly before the end of the --once-per
-// interval, because cron does not start programs at exact intervals. Otherwise a start that comes one second before that end would be
-// skipped, and the program would miss a whole interval.
+// earliest returns the time from which the user's command may run again: slightly before the --once-per interval ends. The tolerance is
+// needed because cron is not exact. Without it, a start that is one second early would be skipped, and a whole interval would have no
+// run.
 func (s schedule) earliest(last lastRun) time.Time {
 	return last.Period.Add(s.period - min(s.period/10, maxEarly))
 }
 
-// next returns the record of a run of the program that starts now. If the run starts shortly before the next --once-per interval, it counts
-// for that interval. Otherwise each such run would move the following intervals to an earlier time.
+// next returns the record to store for a run that starts now. If the run is slightly early, its --once-per interval starts at the due
+// time, and not now. Otherwise the schedule would drift earlier with each run.
 func (s schedule) next(last lastRun, now time.Time) lastRun {
 	run := lastRun{Started: now, Period: now}
 	if due := last.Period.Add(s.period); due.After(now) {
@@ -62,7 +63,7 @@ func (s schedule) next(last lastRun, now time.Time) lastRun {
 	return run
 }
 
-// isDue reads the last run, and reports whether the program may run now.
+// isDue reports whether the command of 'lock --once-per' may run now. It also returns the stored record of the command's last run.
 func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due bool, err error) {
 	k, err := kv.Get(ctx, store, s.key, kv.Strong)
 	switch {
@@ -77,13 +78,14 @@ func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due boo
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is how long a client waits before it concludes that another client, which holds the lock, has really run the program. The lock
-// holder records the run before it starts the program, and withdraws that record within this time if the start fails.
+// startTime is the time allowed for starting the command of 'lock --once-per'. The lock holder first records the command as run, and
+// withdraws this record if the start fails. Other clients therefore wait this long before they trust the record.
 const startTime = time.Second
 
-// mayBeDue reports whether the program may run now, like isDue, but for a client that does not hold the lock. Another client may hold the
-// lock and have recorded that it runs the program. mayBeDue then waits briefly and checks again, because that client withdraws the record
-// if its program fails to start.
+// mayBeDue reports whether the scheduled command may run now, for a client that does not hold the lock.
+//
+// The answer "no" can be temporary: the lock holder records its run first, and restores the previous record if the command fails to
+// start. So mayBeDue checks a second time, after a short wait if the lock is held.
 func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
@@ -98,8 +100,8 @@ func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, d
 	return s.isDue(ctx, store)
 }
 
-// store saves run in the cluster as the last run of the program. The key expires at the end of the run's --once-per interval. Otherwise a
-// machine whose clock is far ahead could store a future time that prevents later runs.
+// store records the latest run of a command with --once-per. The record expires at the end of the interval. Without the expiry, a
+// machine whose clock is far ahead could block later runs for a long time.
 func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
 	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
 		_, err = kv.Delete(ctx, fenced, s.key)
@@ -110,8 +112,10 @@ func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err err
 	return s.explain(err)
 }
 
-// acquireWhileDue waits for the lock, but gives up as soon as another machine has started the program in this period.
-// Otherwise, a run that lasts longer than the period would be followed at once by a second run on the waiting machine.
+// acquireWhileDue waits for the lock of 'concord lock --once-per'. It gives up once another machine has started the command in the
+// current period.
+//
+// That machine's run may last longer than the period. If this machine kept waiting, it would start a second run right afterwards.
 func (s schedule) acquireWhileDue(
 	ctx context.Context, store kv.Store, acquire func(context.Context) error,
 ) (last lastRun, due bool, err error) {

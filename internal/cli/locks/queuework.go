@@ -64,14 +64,16 @@ type worker struct {
 	finishJob       bool
 
 	client *client.Client
-	// stopping is canceled by a signal or by a call of stop. The worker then starts no further program.
+	// This context is canceled by a signal or by stop(). After that, the worker starts no child process for further jobs.
 	stopping context.Context
 	stop     context.CancelFunc
-	// endWork cancels [coord.Queue.Work]. Work then does not count the current attempt as failed, and waits only briefly for the cluster.
+	// endWork cancels the context of [coord.Queue.Work]. The interrupted job does not count as a failed attempt, and the worker waits
+	// only briefly for the cluster.
 	endWork context.CancelFunc
 	lastJob atomic.Pointer[coord.Job]
 	emptied atomic.Bool // --until-empty has stopped the worker
-	// status and startErr are the exit status and the start error of the program that was running when the worker was stopped.
+	// These fields describe the child process that was running when the worker was stopped. status is its exit status. startErr is set
+	// if it could not start.
 	status   childprocess.Status
 	startErr error
 }
@@ -226,7 +228,8 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 	return jobFailure(status.Code, errorOutput)
 }
 
-// maxCause limits the length of the error line of a failed job in the worker's log. The queue stores only the beginning of that line.
+// maxCause limits the error text of a failed job, in characters. The text is the last line of the job's standard error, and appears in
+// the worker's log. The queue may shorten it further.
 const maxCause = 500
 
 // jobFailure returns the reason of a failed attempt, with the last line that the program has written to its standard error.
@@ -240,8 +243,8 @@ func jobFailure(code int, errorOutput string) error {
 
 const exitCannotExecute = 126
 
-// stopWith stops the queue worker, and saves the exit status and the start error of the job's program as the worker's result. It always
-// returns an error, so that the job returns to the queue. The attempt does not count as a failure of the job.
+// stopWith stops the queue worker, and saves the exit status or start error of the current job's process. It always returns an error,
+// which puts the job back into the queue. The job does not lose one of its attempts.
 func (w *worker) stopWith(status childprocess.Status, startErr error) error {
 	w.stop()
 	w.endWork()

@@ -42,8 +42,8 @@ func (m *machine) saveChangedAddrs(cluster string) (undo func() error, err error
 	return m.ChangeAddrs(cluster, changes, from, to)
 }
 
-// undoAddrs restores the previous addresses after the member has failed to start with new ones, and returns the
-// error of the command.
+// undoAddrs restores the member's previous addresses after it has failed to start with new ones. It returns the error to show to the
+// user.
 func undoAddrs(undo func() error, cause error) error {
 	if err := undo(); err != nil {
 		return errors.Join(cause, fmt.Errorf("restore the previous addresses: %w", err))
@@ -51,8 +51,8 @@ func undoAddrs(undo func() error, cause error) error {
 	return fmt.Errorf("the new addresses were not saved: %w", cause)
 }
 
-// checkChangedAddrs checks that the member can listen on the addresses of the flags. The member itself may still
-// use the ports of the saved addresses.
+// checkChangedAddrs checks that the member can listen on the new --client-addr and --peer-addr. If the member is a systemd service, it
+// may still be listening on its old ports. So if a port is unchanged, the check uses any free port on the new host.
 func (m *machine) checkChangedAddrs(saved map[string]string) error {
 	for flag, standard := range map[string]string{"client-addr": defaultClientAddr, "peer-addr": settings.DefaultPeerAddr} {
 		if !m.flags.Changed(flag) {

@@ -26,8 +26,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// initOptions contains the flags without --start. The fields hosts and lifetime affect the created certificates.
-// All other flags affect only the commands that 'concord init' prints.
+// initOptions contains the flags of 'concord init' when it runs without --start. The fields hosts and lifetime configure the new
+// certificates. The other flags only affect the commands that are printed for the user.
 type initOptions struct {
 	hosts                         []string
 	lifetime                      time.Duration
@@ -114,7 +114,7 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// changedFlag returns the name of one flag that is specified, or "".
+// changedFlag returns the name of any one flag that the user has set, or "" if there is none.
 func changedFlag(flags *pflag.FlagSet) (name string) {
 	flags.VisitAll(func(flag *pflag.Flag) { // Visit knows only the flags that this set has parsed
 		if flag.Changed {
@@ -258,8 +258,8 @@ func (o *initOptions) nextSteps(dir string) string {
 	return b.String()
 }
 
-// peerAddrs returns the addresses at which the members find each other without multicast. It
-// returns none without --host, because the other members are then unknown.
+// peerAddrs returns the peer addresses of the hosts in --host. Members use them to find each other without multicast. If --host is not
+// set, the other members are unknown, and the result is empty.
 func (o *initOptions) peerAddrs() (all []string) {
 	if o.defaultHost {
 		return nil

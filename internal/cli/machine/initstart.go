@@ -90,8 +90,8 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, r request
 	return state, nil
 }
 
-// firstKeys returns the keys of a new cluster. If saved is true, it reads the keys that the operator has
-// copied into the keys directory. Otherwise it creates new keys.
+// firstKeys returns the cluster secret and the certificate authority for a new cluster. Normally it generates them. If the boolean
+// argument is true, it reads the files that the operator has copied into the keys directory.
 func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	if err := profile.CheckName(cluster); err != nil || len(cluster) > maxClusterName {
 		return setup.Keys{}, clierr.Usagef("invalid value %q for --cluster: use at most %d letters, digits and dashes",
@@ -103,8 +103,8 @@ func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	return setup.NewKeys(cluster, 1)
 }
 
-// createData creates the data of a cluster with one voter and with authentication, and saves the cluster ID.
-// The member listens on no port meanwhile. After an interruption, createData can be called again.
+// createData initializes the data directory of a new one-member cluster, enables authentication, and saves the cluster ID. For this, it
+// runs the member briefly without opening a port. After an interruption, createData can be called again.
 func (m *machine) createData(ctx context.Context, state *setup.State) (err error) {
 	dir := m.DataDir(state.Pending.DataDir, state.Cluster, state.Pending.Member)
 	if err := m.MakeDir(filepath.Dir(dir)); err != nil {
@@ -161,8 +161,8 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	return err
 }
 
-// enableAuth enables authentication, and gives an access token the role root. Data from a restored backup can already contain users and
-// tokens, even if authentication is disabled in it.
+// enableAuth enables authentication, and gives the access token the role root. It also works if users and tokens already exist. A
+// restored backup can contain them even while authentication is disabled.
 func enableAuth(ctx context.Context, node *concord.Node, token, member string) error {
 	id, err := kv.ParseSecretToken(token)
 	if err = cmp.Or(err, node.Ready(ctx)); err != nil {
@@ -171,9 +171,9 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// Name the token after the machine. A restored backup can already contain a token of that name from an earlier machine, so the second
-	// attempt appends the token's ID to the name. If the cluster already has a token with this ID, CreateToken creates nothing, and only
-	// records the machine in that token.
+	// Name the token "machine-NAME". A restored backup may already contain that name, so also try "machine-NAME-ID". The loop cannot
+	// create two tokens, because both attempts use the same token ID. For an existing ID, CreateToken only records which machine owns
+	// the token.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {

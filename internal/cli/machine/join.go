@@ -120,9 +120,10 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	return state, m.saveKeys(state, pending, token)
 }
 
-// renewKeys exchanges a new join token for the cluster's current keys, on a machine that was set up before. Since that setup, the cluster
-// may have replaced its keys or revoked the machine's root token. If the exchange fails, the machine keeps its old keys and continues,
-// because a member must be able to start while the other members are stopped.
+// renewKeys uses a new join token to fetch the cluster's current cryptographic keys. It is for a machine that is already set up, whose
+// keys or root token may no longer be valid.
+//
+// If the request fails, the machine continues with its old keys. A member must be able to start while the other members are stopped.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
 	p, saved := &plan{Member: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]
@@ -144,8 +145,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		}
 		return ctx.Err()
 	}
-	// In the settings file, replace only the setting "join", because the operator may have edited the others. Also copy the saved settings
-	// "cluster", "name" and "data-dir" to pending, because checkFlags needs them if this command is interrupted and repeated.
+	// Change only the setting "join", because the operator may have edited the others. Also carry over the saved cluster name, member
+	// name and data directory. checkFlags needs them if this command is interrupted and run again.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {

@@ -31,13 +31,13 @@ const (
 type machine struct {
 	setup.Layout
 	std cmdutil.Streams
-	// flags contains the flags of the command. The flags that machineFlags lists override the corresponding settings.
+	// flags contains the command-line flags. Those named in machineFlags override the member's settings.
 	flags  *pflag.FlagSet
 	source *backupsource.Options // the flags for --restore
 	// settings contains the member's settings from the flags, the environment and the settings file. They are loaded again only after the
 	// settings file was edited.
 	settings settings.Member
-	// unchanged is true if the service was ready before the command, and the command has not restarted it.
+	// unchanged is true if 'concord join' had nothing to do: the member was already running and ready, and was not restarted.
 	unchanged bool
 }
 
@@ -47,8 +47,8 @@ var machineFlags = map[string]string{
 	"client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir", "zone": "zone", "never-vote": "never-vote",
 }
 
-// newMachine returns a machine whose files are in dir. If dir is empty, the machine uses the systemd
-// service. withDir is an example of the command line with a directory, for the hint of an error.
+// newMachine returns a machine that keeps the member's files in dir. An empty dir selects the directories of the systemd service.
+// withDir is an example command line, which the error message suggests if that service is not available.
 func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) (m *machine, err error) {
 	m = &machine{std: std, flags: flags}
 	if dir != "" {
@@ -95,7 +95,8 @@ func (m *machine) flagText(name string) string {
 // plan contains the checked settings of a new member.
 type plan struct {
 	settings.Member
-	// listeners keep the member's ports reserved. A concurrent command on this machine thus fails before it uses its join token.
+	// listeners keep the new member's ports reserved. A second setup command on this machine then fails early, and does not use up its
+	// join token.
 	listeners []net.Listener
 }
 
@@ -177,7 +178,8 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	if p.Placement.NeverVote {
 		changes = changes.Set("never-vote", "true")
 	}
-	// Remove these settings from the file. For example, root-token-file would make a revoked token valid again after a restore.
+	// Remove settings that must not stay in the settings file; Set without a value removes one. For example, root-token-file would make
+	// a revoked token valid again after a restore.
 	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect", "expect"} {
 		changes = changes.Set(name)
 	}

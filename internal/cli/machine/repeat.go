@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkFlags returns an error if a repeated command would change the identity of the member.
+// checkFlags is for a machine that is already set up. It returns an error if --cluster, --name or --data-dir differs from the saved
+// setting.
 func (m *machine) checkFlags(state *setup.State) error {
 	saved := m.savedSettings(state)
 	for _, flag := range []string{"cluster", "name", "data-dir"} {
@@ -34,7 +35,7 @@ func (m *machine) checkFlags(state *setup.State) error {
 	return nil
 }
 
-// copyAdvice describes how a clone of a machine becomes a new member.
+// copyAdvice returns instructions for the operator on how to turn a cloned machine into a new member.
 func (m *machine) copyAdvice(state *setup.State) string {
 	dataDir := m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"])
 	return fmt.Sprintf("To make a copy a new member, stop its member, delete %s, %s, %s, %s and %s, "+
@@ -42,9 +43,9 @@ func (m *machine) copyAdvice(state *setup.State) string {
 		dataDir, m.SettingsFile(), m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster))
 }
 
-// checkNoCopy returns an error if this machine is a clone of another one. The parameter refusal is the cluster's error for the join
-// request. If it says that the member's name is in use, although the member on this machine is stopped, then the same member runs on
-// another machine.
+// checkNoCopy returns an error if this machine is a clone of another one. The last argument is the cluster's error for the join
+// request. If it says that the member's name is in use, but the member does not run here, the member must be running on another
+// machine.
 func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	name := m.savedSettings(state)["name"]
 	if !errors.Is(refusal, kv.ErrMemberExists) || backup.InUse(m.DataDir(m.savedDataDir(state), state.Cluster, name)) {
@@ -54,7 +55,8 @@ func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 		m.copyAdvice(state))
 }
 
-// savedSettings returns the content that the settings file has after [setup.Layout.Finish].
+// savedSettings returns the settings in the member's settings file. If the setup of the machine is incomplete, it returns the settings
+// that [setup.Layout.Finish] will write.
 func (m *machine) savedSettings(state *setup.State) map[string]string {
 	if state.Phase() == setup.Complete {
 		return m.settings.File
@@ -76,7 +78,7 @@ func (m *machine) checkStopped(state *setup.State) error {
 		"'"+m.command("cluster status")+"' shows its state; to restart it or to change its addresses, stop it and repeat the command")
 }
 
-// checkRestored prevents a second restore by a repeated command, which would create a second cluster.
+// checkRestored returns an error if a repeated command would restore the same backup again. That would create a second cluster.
 func (m *machine) checkRestored(state *setup.State) error {
 	if m.CheckNoData(m.savedDataDir(state)) != nil {
 		return nil

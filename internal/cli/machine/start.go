@@ -25,10 +25,10 @@ import (
 const (
 	// startTimeout is the time for which a command waits until the service is ready.
 	startTimeout = time.Minute
-	// voteTimeout is the time for which a command waits for a promotion that the autopilot will make.
+	// voteTimeout is how long a command waits for the autopilot to promote the new member to a voter.
 	voteTimeout  = 20 * time.Second
 	pollInterval = 100 * time.Millisecond
-	// renewProfile is the next step for a machine whose profile is missing or invalid.
+	// renewProfile is the advice for the user if the machine's connection profile is missing or invalid.
 	renewProfile = "stop the member and run 'concord join' with a new token of 'concord cluster invite'"
 )
 
@@ -135,7 +135,8 @@ func (m *machine) connect(state *setup.State, s *settings.Member) (*client.Clien
 	return client.New(cfg)
 }
 
-// serviceIsReady reports whether the service already is a working member, and accepts the profile of the machine.
+// serviceIsReady reports whether the systemd service already runs a working member. It tests this by connecting with the client profile
+// of this machine.
 func (m *machine) serviceIsReady(ctx context.Context, state *setup.State) bool {
 	if !m.Service || state.Phase() != setup.Complete {
 		return false
@@ -195,7 +196,7 @@ func notReady(s *settings.Member, cause error) error {
 		addrs, startTimeout, cause), next)
 }
 
-// update requests the status. It returns an error unless the member is ready.
+// update fetches the cluster status from the newly started member. It returns an error unless that member is ready.
 func (m *started) update(ctx context.Context) error {
 	status, err := m.client.ClusterStatus(ctx)
 	if err != nil {
@@ -204,8 +205,9 @@ func (m *started) update(ctx context.Context) error {
 	return m.accept(status)
 }
 
-// accept saves status if it shows that the member is ready, and otherwise returns an error. It also checks the member's own problems,
-// because a member that the leader cannot reach can still report a healthy cluster.
+// accept returns an error unless the given status shows that the started member is ready. On success, it stores the status in m.
+//
+// A healthy cluster is not enough, because the leader may be unable to reach this member. So the member's own problems are checked too.
 func (m *started) accept(status client.ClusterStatus) error {
 	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
 	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 || status.Members[at].Report == nil {
@@ -254,9 +256,8 @@ func (m *started) getsVote(ctx context.Context) bool {
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
 }
 
-// awaitsLinks reports whether the cluster still waits for the voters to test their connections to each other. In that case all voters
-// respond, but the status shows fewer tolerated failures than the number of voters permits. This happens after the promotion of two
-// learners, because they start to test the connection between them only when they are voters.
+// awaitsLinks guesses whether some voters have not yet tested their connection to each other. Learners skip this test, so it is still
+// pending just after their promotion. The sign is that all voters respond, but the cluster reports a reduced fault tolerance.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)

@@ -17,7 +17,7 @@ import (
 // request contains the command-line arguments that determine which setup steps a command runs.
 type request struct {
 	token *invitation.Token // nil for 'init --start'
-	// backup is the value of --restore, and selection contains the flags that select a state in it.
+	// These fields hold the value of --restore, and the flags that select which state to restore from that backup.
 	backup, selection string
 }
 
@@ -34,8 +34,8 @@ const (
 	renewKeys     step = "renew keys"     // leads back to NeedsFiles if the cluster responds
 )
 
-// steps returns the setup actions that the command r must perform on a machine with the given setup state. It returns an error if the
-// command is not permitted in that state. It reads no file, and uses the parameter l only for the paths in error messages.
+// steps returns the actions that the setup command r must perform, given the machine's current setup state. It fails if the command is
+// not allowed in this state. It reads no files; the layout only supplies paths for error messages.
 func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 	if r.token != nil {
 		return r.joinSteps(l, state)
@@ -54,7 +54,7 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Create the data directory only in the setup phase NeedsData. Otherwise, if the user repeated the command after the loss of a disk, it
+	// Decide by the saved setup phase, and not by whether the data directory exists. Otherwise, repeating the command after a disk loss
 	// would create a second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
@@ -78,9 +78,9 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore updates the cluster ID in the machine's setup state after a restore has given the cluster a new ID. It takes the new ID
-// from the join token, in two cases. In the first, the member's data already has that ID. In the second, the member has no data, but the
-// machine has the certificate authority that the token identifies.
+// followRestore updates the cluster ID in the machine's setup state after a restore has changed this ID. The new ID comes from the join
+// token, and must match the ID in the data directory. A machine without data accepts the ID if it already has the CA certificate that
+// the token identifies.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return
@@ -94,8 +94,8 @@ func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	}
 }
 
-// prepare performs the setup actions that the command r needs before the member can start. The returned setup state is in the phase
-// [setup.NeedsFiles] or [setup.Complete].
+// prepare runs the setup steps that must precede the start of the member. The request r determines the steps. The returned state is in
+// the phase [setup.NeedsFiles] or [setup.Complete].
 func (m *machine) prepare(ctx context.Context, r request) (*setup.State, error) {
 	state, err := m.LoadState()
 	if err != nil {

@@ -40,7 +40,7 @@ func (p *Progress) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// End completes the line of the display, if one was printed.
+// End prints a line break after the progress line, if any progress was shown.
 func (p *Progress) End() {
 	if p.printed {
 		fmt.Fprintln(p.terminal)

@@ -37,7 +37,7 @@ func OneLine[T string | []byte](text T) string {
 // unprintable characters.
 func Printable(b []byte) string { return printablePart(b, len(b)) }
 
-// printablePart is like Printable, for a part of a value that has the given size.
+// printablePart is like Printable, but b may be only a part of a value. size is the length of the whole value in bytes.
 func printablePart(b []byte, size int) string {
 	const limit = 80
 	text, suffix := string(b), ""

@@ -15,13 +15,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// emptyPath is the HTTP path at which a pod without data responds with its name.
+// emptyPath is the HTTP path for finding pods without data. Such a pod responds with its own name.
 const emptyPath = "/empty"
 
 func isModeEtcd() bool { return !exists(keysDir + "/secret") }
 
-// recoverInPlace makes the stopped member the only member of its cluster, in its existing data directory.
-// It is for the chart's mode etcd, in which the other pods cannot join a new cluster by themselves.
+// recoverInPlace turns the stopped member into a single-member cluster, in its existing data directory. It is used if the Helm chart
+// runs in the mode "etcd". In this mode, the other pods cannot join a new cluster automatically.
 func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	if !hasData(dataDir(0)) {
 		return errNoData

@@ -26,8 +26,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The names of two files in a Kubernetes secret with rotated keys. One contains the version of the keys, the other the
-// hashes of the earlier root tokens.
+// These are two file names in the Kubernetes secret that holds the cryptographic keys after a rotation. "version" contains the version
+// of these keys. "former-tokens" contains the hashes of the earlier root tokens.
 const versionName, formerName = "version", "former-tokens"
 
 type keysOptions struct {
@@ -92,8 +92,8 @@ func createDirectory(dir string, files map[string][]byte) error {
 	return err
 }
 
-// createObjects creates the Kubernetes secrets and the config map for the keys. It publishes the new
-// version last, so that a refused or failed replacement does not retire the current keys.
+// createObjects stores the cluster's cryptographic keys in Kubernetes secrets, and then publishes their version in a config map.
+// Because of this order, the current keys stay in use if an earlier step fails.
 func (o *keysOptions) createObjects(ctx context.Context, api *kubeAPI, secret, tls map[string][]byte) error {
 	var public object[string]
 	if o.public != "" {
@@ -114,14 +114,15 @@ func (o *keysOptions) createObjects(ctx context.Context, api *kubeAPI, secret, t
 	return o.publish(ctx, api, public, authority)
 }
 
-// versionIn returns the version of the keys in a secret or config map, or 0.
+// versionIn reads the version number of the cluster's cryptographic keys from a Kubernetes Secret or ConfigMap. It returns 0 if there
+// is none.
 func versionIn[T string | []byte](o object[T]) int64 {
 	version, _ := strconv.ParseInt(strings.TrimSpace(string(o.Data[versionName])), 10, 64)
 	return version
 }
 
-// readSecret reads a Kubernetes secret, and returns an error unless it contains the given version of the keys. The secret's name does not
-// prove the version, because NAME-v2 can also be the first secret of a Helm release that is called NAME-v2.
+// readSecret reads a Kubernetes secret, and checks that it contains the given version of the cluster's keys. The name alone is
+// ambiguous: "x-v2" can be version 2 of the Helm release "x", or version 1 of the release "x-v2".
 func readSecret(ctx context.Context, api *kubeAPI, name string, version int) (secret object[[]byte], _ error) {
 	if err := api.call(ctx, http.MethodGet, "secrets/"+name, nil, &secret); err != nil {
 		return secret, err
@@ -162,8 +163,8 @@ func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files m
 	return string(stored.Data["ca.crt"]), err
 }
 
-// publish writes a config map with the CA certificate for clients, and with the version of the keys for later pods and jobs. public is the
-// existing config map, or the zero value if there is none.
+// publish creates or updates a Kubernetes ConfigMap. It contains the CA certificate, which clients need. It also tells later pods and
+// jobs the version of the cluster's cryptographic keys. The argument "public" is the existing ConfigMap, or the zero value.
 func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[string], authority string) error {
 	if o.public == "" || authority == "" && o.version == 1 {
 		return nil
@@ -188,12 +189,12 @@ func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[s
 	return nil
 }
 
-// formedVariable is an environment variable that is set once the cluster has been created. It keeps a single pod without data from creating
-// a new cluster, because that pod cannot know whether the volumes of scaled-down pods still have the data.
+// formedVariable names an environment variable that tells a pod that the cluster was already created. A single pod without data then
+// does not create a new, empty cluster. After a scale-down, the cluster's data may still be on the volumes of the removed pods.
 const formedVariable = "POD_CLUSTER_FORMED"
 
-// recordFormation waits until the cluster exists, and then creates the config map that sets formedVariable.
-// Like the volumes and the secrets, this config map remains after the Helm release is uninstalled.
+// recordFormation waits until the cluster exists, and records this in a Kubernetes ConfigMap. The ConfigMap keeps a pod without data
+// from creating a new cluster; see formedVariable. Like the volumes and secrets, it remains after the Helm release is uninstalled.
 func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name string) error {
 	for end := time.Now().Add(time.Hour); !o.formed && !memberResponds(o.service); {
 		if !retry.Sleep(ctx, time.Second) || time.Now().After(end) {

@@ -43,9 +43,10 @@ func get(url string) string {
 	return string(body)
 }
 
-// memberResponds reports whether a member responds at addr, which can be its port for clients, probes or peers. An open port is
-// not sufficient, because a sidecar proxy accepts every connection. An empty response to /livez is not sufficient either,
-// because it comes from the [supervisor].
+// memberResponds reports whether a member is running at addr. The port may be for clients, health probes or peers.
+//
+// An open port proves nothing, because a sidecar proxy accepts every connection. An empty response to /livez proves nothing either: the
+// pod's [supervisor] sends it, not the member.
 func memberResponds(addr string) bool {
 	resp, err := direct.Get("https://" + addr + "/livez")
 	if err == nil {
@@ -92,9 +93,9 @@ func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []strin
 	return ips, len(results), err
 }
 
-// announce returns this pod's generation, the number that identifies the latest restore or recovery, together with an HMAC. The HMAC covers
-// the generation and the nonce of one request. It also covers the DNS domain, so that it is invalid in another installation with the same
-// secret.
+// announce returns the pod's generation, a number that identifies the latest restore or recovery, with an HMAC. The HMAC also covers
+// the nonce and the pod's DNS domain. So the result cannot be replayed for another request, or in another installation that has the
+// same secret.
 func (p pod) announce(generation int64, nonce string) (string, error) {
 	data, err := os.ReadFile(keysDir + "/secret")
 	mac := hmac.New(sha256.New, []byte(cmp.Or(textfile.Lines(data)...)))
@@ -129,7 +130,8 @@ func (p pod) generationOf(ip string) int64 {
 	return generation
 }
 
-// newestGeneration returns the newest generation of the pods that respond, or 0.
+// newestGeneration asks all pods for their generation, and returns the highest one, or 0. A generation is a number that identifies the
+// cluster's latest restore or recovery.
 func (p pod) newestGeneration(ctx context.Context) (newest int64) {
 	generations, _ := eachPod(ctx, p, p.generationOf) // without DNS, the members cannot find each other either
 	for _, generation := range generations {

@@ -1,8 +1,7 @@
-// Package pod contains the commands for the pods of the Helm chart. Only 'concord pod keys' uses the API of Kubernetes.
+// Package pod contains the commands for the pods of the Helm chart. Only 'concord pod keys' uses the Kubernetes API.
 //
-// A restore or recovery starts a generation: a cluster with its own name and data directories. Members of different
-// generations therefore never connect, and no data is replaced. Each pod asks the others for their generation, and
-// follows the newest one.
+// Each restore or recovery creates a new cluster, called a generation. It has a new name, so old members never connect to it. It has
+// new data directories, so no data is overwritten. Each pod asks the other pods for their generation, and joins the newest one.
 package pod
 
 import (
@@ -32,8 +31,8 @@ const (
 	generationPort = "2382"
 )
 
-// The files in the volume. The supervisor holds runLock while the member runs. Another command locks pauseLock to make
-// the supervisor stop the member.
+// These files are in the pod's data volume. The process that supervises the member locks runLock while the member runs. Other commands
+// lock pauseLock to ask that process to stop the member.
 const (
 	generationFile = volume + "/generation"
 	keysFile       = volume + "/keys-version"

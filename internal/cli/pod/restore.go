@@ -134,8 +134,8 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 
 const generationPortHint = "Network policies and a service mesh must permit the TCP port " + generationPort + " between the pods."
 
-// checkOthersCanFollow returns an error if a running pod would not notice the restored or recovered cluster, and would
-// therefore keep running the old one.
+// checkOthersCanFollow checks that all running pods can switch to the restored or recovered cluster. A pod that does not notice the new
+// cluster would keep running the old one.
 func (p pod) checkOthersCanFollow(ctx context.Context) error {
 	cutOff, _, err := p.podsWhere(ctx, func(ip string) bool {
 		responds := func(port string) bool { return memberResponds(net.JoinHostPort(ip, port)) }
@@ -198,8 +198,8 @@ func (p pod) createGeneration(ctx context.Context, create func(current, next str
 	if err != nil {
 		return err
 	}
-	// Derive the generation, the number that identifies this restore or recovery, from the current time. It then also exceeds the
-	// generation of any pod that does not respond now.
+	// Each restore or recovery gets a higher number, its generation. Use the current time for it, so that it also exceeds the
+	// generations of unreachable pods.
 	now, _ := strconv.ParseInt(time.Now().UTC().Format("20060102150405"), 10, 64)
 	next := max(now, current+1, p.newestGeneration(ctx)+1)
 	if err := cmp.Or(create(dataDir(current), dataDir(next)), ctx.Err()); err != nil {
@@ -208,7 +208,7 @@ func (p pod) createGeneration(ctx context.Context, create func(current, next str
 	return writeNumber(generationFile, next)
 }
 
-// olderDirs returns the data directories of earlier generations, the oldest first.
+// olderDirs returns the data directories that restores or recoveries have replaced, oldest first.
 func olderDirs(current string) []string {
 	all, _ := filepath.Glob(dataDir(0) + "*") // the pattern is valid
 	return slices.DeleteFunc(all, func(dir string) bool { return dir >= current || strings.Contains(dir, ".") })

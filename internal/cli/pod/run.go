@@ -105,9 +105,10 @@ func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Contex
 	}
 }
 
-// obstacle returns why the member must not start now, or "". In the chart's mode etcd, a pod without data waits for pod 0, which is
-// part of every new cluster. In other modes, such a pod waits until DNS resolves the headless service, because a failed lookup does
-// not prove that no cluster exists.
+// obstacle returns why the member must not start yet, or "".
+//
+// A pod without data could overlook an existing cluster while DNS fails. So it waits until the headless service resolves. With 'concord
+// etcd', only pod 0 does this. The other pods wait for pod 0, which is part of every new cluster.
 func (s *supervisor) obstacle(ctx context.Context) string {
 	generation, _ := readNumber(generationFile) // runMember reports the error
 	switch {
@@ -183,10 +184,12 @@ func (s *supervisor) runMember(ctx context.Context) error {
 	return cmp.Or(err, clierr.Exit(0))
 }
 
-// expectVariable contains the number of replicas in the chart. 'kubectl scale' does not change it.
+// expectVariable names the environment variable that contains the Helm chart's number of replicas. 'kubectl scale' does not change its
+// value.
 var expectVariable = envvar.OfSetting("bootstrap-expect")
 
-// moreFlags returns the flags that depend on the volume and on the content of the secrets.
+// moreFlags returns additional command-line flags for the member. They depend on the data in the pod's volume, and on the mounted TLS
+// files.
 func (s *supervisor) moreFlags(generation int64) (flags []string) {
 	if generation != 0 {
 		flags = append(flags, "--cluster="+s.set+suffix(generation), "--data-dir="+dataDir(generation))
@@ -216,12 +219,13 @@ func awaitLock(ctx context.Context, path string) (io.Closer, error) {
 	}
 }
 
-// The chart sets these variables unless the user provides the secret. wantedKeysVariable contains the chart value keys.version.
-// newestKeysVariable contains the newest version that 'concord pod keys' has published; it survives the loss of the volumes.
+// These environment variables let a pod detect outdated cryptographic keys. POD_KEYS_VERSION is the key version that the Helm value
+// keys.version requests. POD_NEWEST_KEYS_VERSION is the newest version that 'concord pod keys' has published; it survives a loss of the
+// volumes. The Helm chart sets both, unless the user provides the Kubernetes secret.
 const wantedKeysVariable, newestKeysVariable = "POD_KEYS_VERSION", "POD_NEWEST_KEYS_VERSION"
 
-// checkKeysVersion returns an error if the mounted keys were already replaced, as after a rollback of the Helm release.
-// The job 'concord pod keys' also checks this, but its failure does not keep a pod from mounting an existing secret.
+// checkKeysVersion returns an error if the pod's Kubernetes secret contains outdated cryptographic keys, for example after a Helm
+// rollback. The job 'concord pod keys' checks this too, but a failure of that job does not stop pods from mounting the secret.
 func checkKeysVersion() error {
 	used, err := readNumber(keysFile)
 	given, unreadable := readNumber(keysDir + "/" + versionName)
@@ -236,9 +240,9 @@ func checkKeysVersion() error {
 	return writeNumber(keysFile, given)
 }
 
-// checkKeys validates the parameter given, which is the version of the cluster's keys in a Kubernetes secret. That version must not be
-// lower than the parameter newest. It must also equal the parameter wanted, unless that is 0. A secret without a version contains the
-// original keys, and counts as version 1.
+// checkKeys checks the version number of the cryptographic keys in a Kubernetes secret. The arguments are the actual version, the
+// required version (0 for any), and the lowest allowed version. A secret without a version has the original keys, which count as
+// version 1.
 func checkKeys(given, wanted, newest int64) error {
 	given = max(given, 1)
 	if wanted != 0 && given != wanted {
@@ -252,8 +256,8 @@ func checkKeys(given, wanted, newest int64) error {
 	return nil
 }
 
-// revokeFormerTokens revokes the root tokens that belong to earlier versions of the keys. It runs after each start, because a restore can
-// make these tokens valid again.
+// revokeFormerTokens revokes the root tokens that became obsolete when the cluster's cryptographic keys were replaced. It runs after
+// each start, because restoring a backup can bring these tokens back.
 func (s *supervisor) revokeFormerTokens(ctx context.Context) {
 	data, _ := os.ReadFile(keysDir + "/" + formerName) // the first keys have no such file
 	env := cmdutil.NewEnv(s.std)

@@ -126,8 +126,8 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 	return nil
 }
 
-// connection builds a profile from the connection flags or from a login code. It also returns the client configuration with which the
-// caller can request the remaining fields from the cluster.
+// connection builds an incomplete profile from the connection flags or from a login code. The caller connects with cfg, and asks the
+// cluster for the missing fields of the profile.
 func connection(env *cmdutil.Env) (p *profile.Profile, cfg client.Config, err error) {
 	if env.HasSecurityFlags() {
 		p, password, err := env.ProfileOfFlags()
@@ -187,8 +187,8 @@ func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 		return err
 	}
 	p.Cluster, p.ClusterID = id.Name, id.Cluster
-	// Store the cluster's CA certificates in the profile only if the profile connects to the members directly. If it verifies another TLS
-	// server name, it may connect through a proxy that has its own certificate authority.
+	// Store the cluster's CA certificates only if the profile is known to connect directly to the members. Any other profile may
+	// connect through a proxy that has its own CA.
 	if id.Authorities != "" && (p.ServerName == certs.MemberName || p.Authorities != "" && strings.Contains(id.Authorities, p.Authorities)) {
 		p.Authorities, p.ServerName = id.Authorities, certs.MemberName
 	}
@@ -202,8 +202,9 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// A restore changes the cluster ID and invalidates all browser logins. A profile from a new browser login may therefore replace one
-	// from an old browser login although their cluster IDs differ. The cluster name and the CA certificates must be the same.
+	// Normally, overwrite the old profile only if it has the same cluster ID. Make an exception if both profiles come from browser
+	// logins, and have the same cluster name and CA certificates. Browser users must log in again after a restore, which changes the
+	// cluster ID.
 	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
 		old.Cluster == p.Cluster {
 		return old, err
@@ -241,8 +242,8 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 		"To keep both, choose another name with --profile.", caller, p.Name))
 }
 
-// describeToken connects to the cluster of p with the given token instead of p's credentials, and returns the token's name and whether it
-// is valid. If the cluster does not respond, the token counts as valid.
+// describeToken asks the cluster of the profile p for the token's name, and whether the token is valid. It authenticates with the token
+// itself. If the cluster does not respond, the token counts as valid.
 func describeToken(ctx context.Context, env *cmdutil.Env, p profile.Profile, token string, id kv.TokenID) (name string, valid bool) {
 	c, err := connectWithToken(env, p, token)
 	if err != nil {

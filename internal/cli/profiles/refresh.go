@@ -51,7 +51,8 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	if err := confirmCredentials(ctx, env, old, p, yes); err != nil {
 		return err
 	}
-	// Keep an address that no member advertises, such as a public address, as long as a member responds at it.
+	// Remove an endpoint only if no member advertises it and no member responds there. This keeps, for example, a working public
+	// address.
 	cfg.ClusterID = p.ID()
 	advertised := advertisedAddrs(cfg, p, members)
 	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
@@ -69,13 +70,14 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	return err
 }
 
-// findCluster is like the function update, but also accepts a cluster whose ID differs from that in the profile. A browser login may have
-// become invalid, as it does in each restore and recovery. findCluster then repeats the login, and sets the new token in cfg and p.
+// findCluster refreshes the client profile p, like [update]. It also works after a restore or recovery of the cluster, which can change
+// the cluster ID and invalidate browser logins. If necessary, it logs in again through the browser, and stores the new token in cfg and
+// p.
 func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *client.Config, p *profile.Profile) (
 	[]client.MemberStatus, error,
 ) {
-	// Try first with the cluster ID that is saved in the profile. The original cluster may still run, even if a cluster restored from its
-	// backup now responds at one of its addresses.
+	// First look for the cluster whose ID is saved in the profile. It may still run, even if a restored copy with another ID has taken
+	// over one of its addresses.
 	members, err := update(ctx, *cfg, p)
 	hasOtherID := errors.Is(err, client.ErrOtherCluster)
 	if hasOtherID {
@@ -126,7 +128,8 @@ func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]clien
 
 func advertisedAddrs(cfg client.Config, p *profile.Profile, members []client.MemberStatus) (advertised []string) {
 	scheme := ""
-	// A profile that uses the system's authorities has no TLS settings, so only the scheme enables TLS.
+	// A profile that uses the system's CA certificates may have no TLS settings. Only "https://" in its addresses then enables TLS, so
+	// the new addresses need this prefix too.
 	if cfg.LoadTLS == nil && strings.HasPrefix(p.Endpoints[0], "https://") {
 		scheme = "https://"
 	}

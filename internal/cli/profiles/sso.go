@@ -128,7 +128,8 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 	if err != nil {
 		return err
 	}
-	// Accept any cluster ID, because the cluster's own certificate authority already identifies the cluster, and a restore changes the ID.
+	// Skip the check of the cluster ID if the cluster has its own certificate authority. That authority already identifies the cluster,
+	// and the ID changes when a backup is restored.
 	if p.Authorities != "" && p.ServerName == certs.MemberName {
 		cfg.ClusterID = 0
 	}

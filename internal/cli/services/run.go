@@ -91,11 +91,12 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// leaderWait is how long the start of the program waits for the cluster to have a leader.
+// leaderWait is the timeout for cluster requests that must not delay this command for long. For example, the child process must start
+// even if the cluster has no leader.
 const leaderWait = 2 * time.Second
 
-// prepare sets s.instance, or returns the error that its registration would cause. An outage of the cluster is no error:
-// the program must start, and can be registered later.
+// prepare sets s.instance and checks that the cluster would accept its registration. It succeeds even if the cluster is unavailable.
+// The service must start anyway, and can be registered later.
 func (s *serviceProcess) prepare(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
@@ -120,8 +121,8 @@ func (s *serviceProcess) prepare(ctx context.Context) error {
 	return nil
 }
 
-// awaitCluster waits until the cluster has a leader or ctx ends, and then sets the final s.instance. The instance's default address must be
-// derived from the member list: the endpoints alone can yield 127.0.0.1, at which clients on other machines cannot reach the program.
+// awaitCluster waits until the cluster has a leader or ctx ends. It then recomputes the default address of s.instance from the member
+// list. The earlier guess from the client's endpoints can be 127.0.0.1, which other machines cannot reach.
 func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 	s.report("the cluster is unavailable; the program starts, and is registered later")
 	for reported := false; ; reported = true {
@@ -142,7 +143,7 @@ func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 	}
 }
 
-// knownMembers returns the addresses of all members according to the member that responds, or nil if none responds. It works even if the
+// knownMembers asks any reachable member for the addresses of all members. It returns nil if no member responds. It works even if the
 // cluster has no leader.
 func knownMembers(ctx context.Context, c *client.Client) (members []kv.Member) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
@@ -165,16 +166,15 @@ type serviceProcess struct {
 
 	// requested is the instance as the flags describe it, and instance is the same with all defaults.
 	requested, instance service.Instance
-	// provisional is true if the cluster has not been available since the command started. The default address under which the service
-	// instance is registered is then only a guess.
+	// provisional is true while the default address of the service instance is only a guess, because the cluster has not been reachable
+	// yet.
 	provisional bool
-	// announced is the host and port that the program has received in its environment variables.
+	// announced is the host and port of the service instance, as passed to the child process in environment variables.
 	announced string
 }
 
-// run runs the user's program, unless ctx is already canceled. If ctx is canceled later, the
-// program continues. The reason is that SIGHUP also cancels ctx, and many programs must keep
-// running after SIGHUP.
+// run runs the user's program, unless ctx is already canceled. A later cancellation does not stop the program, because it may come from
+// SIGHUP. Many programs must keep running after that signal.
 func (s *serviceProcess) run(ctx context.Context, program []string, drain time.Duration) error {
 	cmd := s.command(program) // before keepRegistered, which can change the instance
 	s.announced = s.instance.HostPort()
@@ -185,7 +185,7 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
-	// With the port check disabled, assume that another process may be using the port.
+	// Test whether another process already listens on the port. If port checks are disabled, assume that one does.
 	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
@@ -244,9 +244,11 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-// listensElsewhere reports whether the program accepts connections at the address that was guessed for it (s.announced), but not at the
-// address to register. Such a service instance would never be registered. The address to register is tested last, because the program can
-// begin to listen on all addresses between the two tests.
+// listensElsewhere reports whether the child process listens only at the address that it was given at its start, and not at the address
+// to register. Such a child would never be registered.
+//
+// The address to register is tested last. Otherwise, a child that starts listening on all addresses between the two tests would be
+// reported wrongly.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
@@ -265,15 +267,13 @@ const (
 	portPoll = 25 * time.Millisecond
 	// portHint is the delay before the warning that the service's port accepts no connections.
 	portHint = 5 * time.Second
-	// bindTime is how long the registration of a service instance is delayed if its port is already in use. The user's program cannot
-	// listen on that port, and usually fails within this time. Without the delay, this process could overwrite the registration of the
-	// instance that uses the port.
+	// bindTime delays the registration of a service instance if another process already uses its port. The new instance usually fails
+	// to bind the port, and exits within this time. The registration of the other process is then not overwritten.
 	bindTime = 500 * time.Millisecond
-	// takeoverTime is the longest time for which the registration of a service instance is delayed. The delay applies if another process
-	// uses the port and has registered the same instance. If the user's program still runs after this time, it is assumed to share the port
-	// with that process.
+	// takeoverTime is how long to wait for another process to deregister the same service instance on the same port. If the child
+	// process is still running after this time, the two are assumed to share the port.
 	takeoverTime = 10 * time.Second
-	// registerGrace is how long a stop waits for a registration that is in progress.
+	// registerGrace is how long a running registration request may continue after this command was told to stop.
 	registerGrace = 5 * time.Second
 )
 
@@ -307,9 +307,9 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// Let the call continue for registerGrace after ctx is canceled. A canceled call could register the instance and still return an
-		// error, and this process could then not deregister the instance. The extra time is limited, because a stop signal is forwarded to
-		// the program only after this call.
+		// Give the registration some time to finish after ctx is canceled. An aborted call might still register the instance, and this
+		// process could not deregister it. The time is limited, because the child process receives its stop signal only after this
+		// call.
 		registering, cancel := retry.WithGrace(ctx, registerGrace)
 		r, err := register(registering, s.std, s.client, s.instance, s.ttl)
 		cancel()
@@ -332,8 +332,8 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 	return false, nil
 }
 
-// awaitOtherProcess waits while the instance is registered by another process, for at most takeoverTime. If this
-// process replaced that registration and its program then failed, the instance would disappear.
+// awaitOtherProcess waits while another process is registered as the same service instance, but at most for takeoverTime. Overwriting
+// that registration would be risky: if our child process then failed, the instance would disappear from the registry.
 func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, takeoverTime)
 	defer cancel()
@@ -347,8 +347,8 @@ func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	}
 }
 
-// canRetry reports whether the registration of a service instance can succeed later after it has failed with err. Each attempt uses a new
-// lease.
+// canRetry reports whether to retry the registration of a service instance after err. An expired lease is no obstacle, because each
+// attempt creates a new lease.
 func canRetry(err error) bool {
 	return retry.TemporaryOrFull(err) || errors.Is(err, kv.ErrLeaseNotFound)
 }

@@ -95,8 +95,8 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 	return in, err
 }
 
-// completeInstance returns the instance with all defaults. It contacts a member, so that a command fails early if
-// no member responds.
+// completeInstance fills in the defaults of a service instance. It contacts a member, so that a command fails early if no member
+// responds.
 func completeInstance(ctx context.Context, stderr io.Writer, c *client.Client, in service.Instance) (service.Instance, error) {
 	members, err := c.Members(ctx)
 	if err != nil {

@@ -68,8 +68,8 @@ func splitTags(text string) (tags []string, _ error) {
 	return append(tags, unquoteTag(text[start:])), nil
 }
 
-// unquoteTag removes the backslashes before commas in tag. It also removes CSV-style double quotes, because the
-// other list flags accept them too.
+// unquoteTag replaces each `\,` in a service tag by a comma. It also removes CSV-style double quotes around the tag, for consistency
+// with other flags that take a list.
 func unquoteTag(tag string) string {
 	if end := len(tag) - 1; end > 0 && tag[0] == '"' && tag[end] == '"' && !strings.Contains(strings.ReplaceAll(tag[1:end], `""`, ""), `"`) {
 		tag = strings.ReplaceAll(tag[1:end], `""`, `"`)

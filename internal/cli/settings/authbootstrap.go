@@ -97,8 +97,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// An earlier call of Bootstrap may have enabled authentication although its response was lost.
-	// Therefore check whether the token is valid, and do not rely on the result of Bootstrap.
+	// Test the token to find out whether authentication was enabled with it. Bootstrap's result is not reliable: it is also false if an
+	// earlier call succeeded, but its response was lost.
 	_, unknown := f.node.TokenCaller(ctx, id)
 	switch {
 	case unknown == nil && path == f.generatedFile:

@@ -21,7 +21,8 @@ import (
 // Shared lists the settings that a joining machine receives from the cluster.
 var Shared = []string{"heartbeat-interval", "election-timeout"}
 
-// joinKeys reads the current keys of the member, for a machine that joins.
+// joinKeys returns what a new machine needs to join the cluster: the current cluster secrets, the certificate authority and the shared
+// settings.
 func (s *Member) joinKeys() (server.JoinKeys, error) {
 	keys := server.JoinKeys{Cluster: s.Cluster.Name, Secrets: s.Cluster.Secret, Settings: map[string]string{
 		Shared[0]: s.Timing.Heartbeat.String(), Shared[1]: s.Timing.ElectionTimeout.String(),
@@ -37,14 +38,15 @@ func (s *Member) joinKeys() (server.JoinKeys, error) {
 		err = file.ReadSecret(s.Env)
 		keys.Secrets = file.Secret
 	}
-	// Check this after reading the keys, because a rotation can start while they are read.
+	// Refuse joins during an emergency key rotation. Check this after reading the keys, because a rotation can start during the read.
 	if s.TLS.keys != nil && s.TLS.keys.Closed() {
 		keys.Refusal = "it replaces its keys; first complete 'concord cluster rotate-keys'"
 	}
 	return keys, err
 }
 
-// joinRefusal returns the reason why the settings prevent the member from sharing its keys, or "".
+// joinRefusal returns why this member's settings do not allow it to give the cluster keys to a joining machine. It returns "" if they
+// allow it.
 func (s *Member) joinRefusal() string {
 	switch {
 	case s.TLS.Cert != "":
@@ -106,9 +108,11 @@ func machineAddrs() (all []netip.Addr) {
 	return all
 }
 
-// JoinedPeerAddrs returns the peer addresses that a member with the setting join-only advertises. seeds[0] is the address at which 'concord
-// join' has reached the cluster. The member advertises the local address from which it connects to seeds[0]. The cluster's first member has
-// no seeds, and advertises its addresses in all networks. The result is not saved, because addresses can change.
+// JoinedPeerAddrs returns the peer addresses that a member advertises if "join-only" is set. They are not saved, because they can
+// change.
+//
+// seeds[0] is the address at which 'concord join' has reached the cluster. By default, the result is the local address on the route to
+// it. The cluster's first member has no seeds, and advertises its addresses in all networks.
 func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	switch { // the start of the member reports errors
 	case len(s.Cluster.Advertise) > 0:
@@ -134,8 +138,8 @@ func reachesNetwork(addrs []string) bool {
 // lookupTimeout limits the time for which the start of a member waits for DNS.
 const lookupTimeout = 2 * time.Second
 
-// defaultAdvertise returns the client addresses of a member without --client-advertise. Clients verify an
-// address against the certificate, so the addresses must be in the certificate of --tls-cert.
+// defaultAdvertise returns the addresses to advertise to clients if --client-advertise is not set. With --tls-cert, it prefers
+// addresses that the certificate covers, because clients reject all others.
 func (s *Member) defaultAdvertise(ctx context.Context, listen net.Addr, secure *tls.Config, log *slog.Logger) []string {
 	addrs, err := discovery.Advertise(listen.String())
 	if s.Cluster.JoinOnly && len(s.Cluster.Join) > 0 {

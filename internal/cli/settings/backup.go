@@ -62,7 +62,7 @@ func IsInside(path, dir string) bool {
 	return err == nil && filepath.IsLocal(below)
 }
 
-// resolveLinks replaces the symbolic links in the part of an absolute path that exists.
+// resolveLinks resolves the symbolic links in an absolute path. Trailing path elements that do not exist stay as they are.
 func resolveLinks(path string) string {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		return resolved

@@ -97,7 +97,8 @@ func CheckClusterName(name string) error {
 	return nil
 }
 
-// ReadSecret sets Secret to the content of SecretFile, if there is one. env is the value of --env.
+// ReadSecret loads the cluster secret from c.SecretFile into c.Secret, if a file is configured. env is the value of --env; "prod"
+// enables stricter security checks.
 func (c *Cluster) ReadSecret(env string) error {
 	isHidden := c.secretInCode || os.Getenv(envvar.Secret) == c.Secret
 	switch {

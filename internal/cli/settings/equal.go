@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// equal returns the settings that must be equal on all members; see [kv.MemberReport.Settings]. Values with the same effect
-// have the same text, and contain no secrets. The backup settings are not included; [kv.BackupSchedule.Settings] returns them.
+// equal returns the settings that must be the same on all members; see [kv.MemberReport.Settings]. The values are normalized, so that
+// they can be compared as strings. They contain no secrets. For the backup settings, see [kv.BackupSchedule.Settings].
 func (s *Member) equal() map[string]string {
 	all := map[string]string{
 		"env":                s.Env,

@@ -86,9 +86,9 @@ const (
 	localPortStep   = 100
 )
 
-// findPorts selects which of the members on this machine this process runs, and listens on that member's client port and peer port. It
-// first tries each stopped member with the ports that are derived from the member's name (see localPort). Only one process can listen on a
-// port, so concurrent processes select different members.
+// findPorts chooses a member and its ports for this process, because one machine can host several members. It picks the first member
+// whose client and peer ports it can open. Concurrent processes thus pick different members. It tries existing, stopped members first,
+// on their usual ports; see localPort.
 func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) error {
 	type choice struct {
 		backup.FoundMember
@@ -141,8 +141,8 @@ func (s *Member) findPortsOfNamedMember() error {
 	return errNoLocalPorts
 }
 
-// localPort returns the index that determines the client port and the peer port of a member on this
-// machine. The index is 0 for the member name HOST, 1 for HOST-2, and so on.
+// localPort numbers the members that run on one machine, so that each gets its own client port and peer port. It returns 0 for the
+// member named HOST, 1 for HOST-2, and so on.
 func localPort(host, name string) int {
 	number := strings.TrimPrefix(name, host)
 	number = number[strings.LastIndex(number, "-")+1:]

@@ -40,7 +40,7 @@ func (s *Member) secretFile() string {
 	return s.Cluster.SecretFile
 }
 
-// authorityDir returns the current directory of the authority, or "".
+// authorityDir returns the directory that currently contains the files of the certificate authority, or "" if there is none.
 func (s *tlsSettings) authorityDir() string {
 	if s.keys != nil {
 		return s.keys.Dir()

@@ -62,7 +62,8 @@ func (p *memberProcess) serve(ctx context.Context, s Member) error {
 	for {
 		again, err := p.run(ctx, s)
 		if !again {
-			// 'concord join' and 'concord init' have no flag --rejoin, so explain how to set it in the settings file.
+			// The remedy for this error is --rejoin, but 'concord join' and 'concord init' do not have this flag. Tell the user how to
+			// set it in the settings file.
 			if s.path != "" && kv.CodeOf(err) == kv.DataLoss && s.Cluster.Name != "" {
 				err = kv.WithNextStep(err, "for --rejoin, add 'rejoin: true' to "+s.path+", and remove the line after the start")
 			}

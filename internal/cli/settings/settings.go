@@ -170,8 +170,8 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 	return clierr.Usage(errors.New(text), hint)
 }
 
-// otherVariables matches two kinds of environment variables that are not settings. The first kind is reserved for the TLS options of
-// clients. Kubernetes sets the second kind for a Service with the name concord; see kubernetes.io, "Service", environment variables.
+// otherVariables matches the CONCORD_ environment variables that are allowed although they are not settings. CONCORD_CLIENT_TLS_* is
+// reserved for clients. Kubernetes sets the others for a Service named concord; see kubernetes.io, "Service", environment variables.
 var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
 	`CLIENT_TLS_[A-Z_]+`,
 	`([A-Z0-9_]+_)?SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?`,

@@ -42,7 +42,7 @@ type Config struct {
 	OnDuplicate func(*DuplicateCluster)
 	// Leaderless reports whether the cluster of this process has no leader. Optional.
 	Leaderless func() bool
-	// SeedsPending returns [Input.SeedsPending]. Optional.
+	// SeedsPending reports whether a query to a seed address is still in progress; see [Input.SeedsPending]. It may be nil.
 	SeedsPending func() bool
 	// OnWaiting is called with the reason why the bootstrap is not complete, each time that the
 	// reason changes. It must not call the Bootstrapper. Optional.
@@ -199,7 +199,8 @@ func (b *Bootstrapper) WatchDuplicates(ctx context.Context) error {
 	return nil
 }
 
-// runQueries calls query in one goroutine per target, also for targets that are added later, until wait returns.
+// runQueries runs the callback query for each target in its own goroutine, including targets that are added later. When the callback
+// wait returns, runQueries cancels the goroutines and waits for them.
 func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context), query func(context.Context, *target)) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -226,8 +227,8 @@ func (b *Bootstrapper) announceResult(ctx context.Context) {
 	b.runQueries(ctx, func(context.Context) {}, b.query)
 }
 
-// step passes an event to the state machine, saves the record if it has changed, and
-// executes the actions that the state machine returns. mu must be held.
+// step passes an event to the bootstrap state machine. It saves the machine's durable state if that has changed, and then executes the
+// returned actions. mu must be held.
 func (b *Bootstrapper) step(in Input) {
 	if b.storeErr != nil {
 		return
@@ -246,8 +247,8 @@ func (b *Bootstrapper) step(in Input) {
 	}
 	out := b.machine.Step(in)
 	if out.Save != nil {
-		// The record must be durable before this process sends it to others. Otherwise, a crash could make the process forget that it
-		// has accepted a proposal. It could then accept a second one, and two clusters would count it as a member.
+		// Save the bootstrap record before sending it to other processes. The record says which new cluster this process has agreed to
+		// join. If a crash erased that promise, the process could become a member of two clusters.
 		err := b.cfg.Store.SaveRecord(*out.Save)
 		switch {
 		case err != nil:

@@ -19,9 +19,8 @@ type Settings struct {
 	// Peers is the member list: the addresses of every member by name, including this process. All
 	// members must use the same names. Nil means that there is no list.
 	Peers map[string][]string
-	// Expect is the number of processes that form a new cluster if there is no member list. All processes must have the same value. The
-	// value must be more than half of the number of processes that are started without data, because otherwise two separate clusters could
-	// form.
+	// Expect is the number of processes that form a new cluster if there is no member list. All processes must use the same value.
+	// Start fewer than 2*Expect processes without data, or they could form two separate clusters.
 	Expect int
 	// Addrs are the peer addresses of this process. They are ignored if there is a member list.
 	Addrs []string
@@ -29,8 +28,8 @@ type Settings struct {
 	ClientAddrs []string
 	// Keep is true if an operator has decided that this process keeps its data if a second cluster with the same name is found.
 	Keep bool
-	// Lineage contains the current and the previous IDs of the cluster. Two clusters whose lineages share an ID have diverged from the
-	// same cluster. The bootstrap does not report them as a [DuplicateCluster], because their members detect this case separately.
+	// Lineage contains the current and all previous IDs of the cluster. If two clusters have one of these IDs in common, they were once
+	// the same cluster. Other code detects this case, so the bootstrap does not report it as a [DuplicateCluster].
 	Lineage []uint64
 	// History is true if this process wants a new cluster to record the history of its key changes; see [Proposal.History].
 	History bool
@@ -45,8 +44,8 @@ type Settings struct {
 // Timeouts limit how long a process waits for other processes. Zero means the default, a
 // negative value means no wait.
 type Timeouts struct {
-	// Search is how long a process without a member list searches for an existing cluster before it
-	// makes a proposal. Default: 3 s if Expect is 1, otherwise 500 ms.
+	// Search is how long a process looks for an existing cluster before it proposes to form a new one. It applies only if no member
+	// list is configured. Default: 3 s if [Settings].Expect is 1, otherwise 500 ms.
 	Search time.Duration
 	// Stragglers is how long a process waits for the remaining members in [Settings].Peers after a majority of these members has
 	// responded; default 2 s.
@@ -109,8 +108,7 @@ type ClusterExistsError struct {
 	// Name is the name of a process in the existing cluster, Cluster the ID of that cluster.
 	Name    string
 	Cluster uint64
-	// Addrs are the peer addresses of the existing cluster. The first addresses belong to the
-	// process in the field Name.
+	// Addrs contains the peer addresses of the existing cluster. The addresses of the process named in this error come first.
 	Addrs []string
 }
 
@@ -120,17 +118,16 @@ func (e *ClusterExistsError) Error() string {
 		"add this member to that cluster instead of bootstrapping a new one", e.Name, e.Cluster)
 }
 
-// DuplicateCluster describes another cluster with the same name as the cluster of this process.
-// There are two possible causes. Either so many processes were started that two groups reached the
-// cluster size [Settings].Expect, or a backup was restored on several machines.
+// DuplicateCluster describes a second cluster that has the same name as this one. It can result from restoring a backup on several
+// machines. It can also result from starting too many processes: with [Settings].Expect 3, six processes can form two clusters.
 type DuplicateCluster struct {
-	// Cluster and Addrs are the cluster ID and the peer addresses of this process. Other, Name and
-	// OtherAddrs are the cluster ID, name and peer addresses of a process in the other cluster.
+	// The fields Cluster and Addrs describe this process: its cluster ID and its peer addresses. The fields Other (a cluster ID), Name
+	// and OtherAddrs describe a process in the second cluster.
 	Cluster, Other uint64
 	Name           string
 	Addrs          []string
 	OtherAddrs     []string
-	// OtherKeep is true if an operator has decided to keep the data of the other process.
+	// OtherKeep is true if an operator has chosen to keep the other cluster's data.
 	OtherKeep bool
 }
 
@@ -147,12 +144,12 @@ type Input struct {
 	// Target is the name that the queried process has in the member list. It is empty if there is
 	// no member list.
 	Target string
-	// Delayed means that this process may have missed an existing cluster, because the process was suspended or a query has timed out.
-	// The search for an existing cluster then starts again, at most maxDelays times.
+	// Delayed is true if this process was suspended or a query has timed out. The process may then have missed an existing cluster, so
+	// it restarts its search, at most maxDelays times.
 	Delayed bool
-	// SeedsPending means that a query to a seed address (a configured address of another process) has neither succeeded nor failed yet.
-	// If [Settings].Expect is 1, the timeout [Timeouts].Search starts only when no such query is pending. Otherwise, this process could
-	// form a second cluster only because the existing cluster responds slowly.
+	// SeedsPending is true while a query to a configured seed address is in progress. A process that may form a cluster alone
+	// ([Settings].Expect is 1) starts its search timeout only afterwards. Otherwise it could miss an existing cluster that responds
+	// slowly, and form a second one.
 	SeedsPending bool
 }
 
@@ -191,8 +188,8 @@ type Machine struct {
 	// started is true after the first call of Step. enough is true while this process is in the phase Free and has found enough other
 	// processes to propose a cluster.
 	started, enough bool
-	// delays counts how often [Input.Delayed] has restarted the search for an existing cluster. delayedAt is the time of the last
-	// restart of that search.
+	// delays counts the restarts of the search for an existing cluster, and delayedAt is the time of the last one. The search restarts
+	// if it may have missed a cluster; see [Input.Delayed].
 	delays    int
 	delayedAt time.Duration
 	// conflictAt is when this process last observed another process with the same name.
@@ -227,12 +224,12 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 	return &Machine{settings: set, names: slices.Sorted(maps.Keys(set.Peers)), random: random, rec: rec, peers: map[string]*peer{}}, nil
 }
 
-// maxDelays limits how often a process restarts its search for an existing cluster; see [Input.Delayed]. A query that times out causes
-// such a restart, so without a limit, an address that always drops packets would prevent the bootstrap forever.
+// maxDelays limits how often a process restarts its search for an existing cluster; see [Input.Delayed]. Each query timeout restarts
+// the search. Without a limit, one address that drops all packets would block the bootstrap forever.
 const maxDelays = 3
 
-// anyCluster is a placeholder for a cluster ID. A process with [Settings].JoinOnly sends it in [Status].Joins until it has found a
-// cluster to join.
+// anyCluster is a placeholder for the cluster ID in [Status].Joins. The process is still searching for a cluster to join, and must not
+// form a new one ([Settings].JoinOnly).
 const anyCluster = 1<<64 - 1
 
 // Status returns the message to send as a query or a response.

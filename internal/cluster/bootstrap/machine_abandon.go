@@ -20,9 +20,10 @@ import (
 // This is the quorum-based termination protocol of Skeen ("A Quorum-Based Commit
 // Protocol", 1982). The quorum is all members except one.
 
-// abandon records that this process will never again accept a certain proposal of a new cluster. It abandons at most one proposal per
-// call, and reports whether it did. It abandons a proposal in two cases: this process has accepted the proposal and a new process has
-// replaced the proposer, or another member of the proposed cluster has abandoned the proposal.
+// abandon permanently gives up one proposal to form a cluster, and reports whether it has found one to give up.
+//
+// There are two cases. This process has accepted the proposal, but a new process has since replaced the proposer. Or another member of
+// the proposed cluster has already given it up.
 func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false
@@ -60,7 +61,7 @@ func (m *Machine) proposerReplaced(p *Proposal) bool {
 	return isNewProcess && m.reachable(o) && proposerIsSilent
 }
 
-// knownFormed reports whether another process has reported that p has formed a cluster.
+// knownFormed reports whether any peer says that the proposed cluster p has been formed.
 func (m *Machine) knownFormed(p *Proposal) bool {
 	for _, o := range m.peers { // any order: one match is enough
 		if o.status != nil && o.status.Record.isFormedIn(p.Cluster) {
@@ -70,8 +71,8 @@ func (m *Machine) knownFormed(p *Proposal) bool {
 	return false
 }
 
-// abandonedByAll reports whether every member of proposal p, except the proposer, has abandoned p
-// or belongs to another cluster.
+// abandonedByAll reports whether all members of the proposed cluster p have withdrawn from it or joined another cluster. The proposer
+// does not count.
 func (m *Machine) abandonedByAll(p *Proposal) bool {
 	for i := range p.Members {
 		x := &p.Members[i]

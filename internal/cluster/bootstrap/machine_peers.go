@@ -72,7 +72,8 @@ func (m *Machine) receive(in Input, out *Output) {
 	m.checkPeerConflicts(key, o)
 }
 
-// isDuplicateCluster reports whether s comes from a [DuplicateCluster]. This process must be in phase Formed.
+// isDuplicateCluster reports whether the status s comes from a separate cluster with the same name; see [DuplicateCluster]. Call it
+// only after this process has joined a cluster (phase Formed).
 func (m *Machine) isDuplicateCluster(s *Status) bool {
 	if s.Record.Phase != Formed || s.Leaderless {
 		return false
@@ -140,9 +141,9 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 	return nil
 }
 
-// checkPeerConflicts sets o.problem if another reachable process has the same ID or name as the
-// peer o. There is one exception: if the other process has both the name and an address of o, then
-// o has replaced that process. checkPeerConflicts then removes the old process from m.peers.
+// checkPeerConflicts sets o.problem if the peer o has the same ID or name as another reachable peer.
+//
+// If the two share a name and also an address, o has simply replaced the other peer. That peer is forgotten once o has responded.
 func (m *Machine) checkPeerConflicts(key string, o *peer) {
 	for _, k := range slices.Sorted(maps.Keys(m.peers)) {
 		x := m.peers[k]

@@ -7,9 +7,11 @@ import (
 	"slices"
 )
 
-// checkExistingCluster sets out.Err if a cluster was formed without this process, and reports whether the bootstrap can end. The bootstrap
-// cannot end while this process takes part in a proposal for a new cluster, because two clusters could then count this process as a
-// member. The process must first withdraw its own proposal, or wait for the result of a proposal that it has accepted.
+// checkExistingCluster sets out.Err if the peers have formed a cluster without this process. It reports whether the bootstrap may stop
+// now.
+//
+// The bootstrap must continue while this process takes part in forming another cluster. Otherwise, the process could end up in both. It
+// must first withdraw its own proposal, or await the result of one that it has accepted.
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
@@ -71,7 +73,8 @@ func (m *Machine) promise() bool {
 	return true
 }
 
-// matchesSettings reports whether p agrees with the settings of this process. This process must be a member of p.
+// matchesSettings reports whether the proposed cluster p agrees with the settings of this process. Call it only if p lists this process
+// as a member.
 func (m *Machine) matchesSettings(p *Proposal) bool {
 	me := p.member(m.rec.ID)
 	if me.Placeholder || me.Name != m.settings.Name {
@@ -149,11 +152,11 @@ func (m *Machine) ready(available int) bool {
 	return allAvailable || majorityHasWaited
 }
 
-// resolvePromise checks the result of the proposal for a new cluster that this process has accepted. If the proposal has succeeded or
-// failed, this process leaves the phase Promised.
+// resolvePromise is called after this process has accepted a proposal for a new cluster. It leaves the phase Promised once the proposal
+// is known to have succeeded or failed.
 //
-// A timeout alone never ends this phase, because a proposer that does not respond may already have formed the cluster. If this process
-// then accepted a second proposal, it would become a member of two clusters.
+// A timeout is not enough, because a silent proposer may already have formed the cluster. By accepting a second proposal, this process
+// could end up in two clusters.
 func (m *Machine) resolvePromise() bool {
 	p := m.rec.Proposal
 	for _, o := range m.peers { // any order: one match is enough
@@ -182,13 +185,13 @@ func (m *Machine) becomeFree() {
 	m.rec.Proposal = nil
 }
 
-// provesSuccess reports whether the status of o shows that the proposal p has formed a cluster.
+// provesSuccess reports whether the last status message of the peer o proves that the cluster proposed in p was formed.
 func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// The proposer may claim that its proposal p has formed a cluster. Ignore this claim if this process has already abandoned p, because
-	// the other members may have withdrawn their acceptance of p too.
+	// If this process has abandoned the proposal p, ignore a report of success from the proposer. The other members may have withdrawn
+	// their acceptance too.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }
@@ -200,15 +203,15 @@ func (m *Machine) provesFailure(o *peer, p *Proposal) bool {
 	}
 	r := &o.status.Record
 	if m.names != nil && r.Phase == Formed && slices.Equal(r.Proposal.memberNames(), m.names) {
-		// Another cluster was already formed from the same member list. That cluster contains a
-		// majority of the listed members, so p cannot succeed.
+		// The proposal p cannot succeed, because a majority of the same members has already formed another cluster.
 		return true
 	}
 	proposerHasWithdrawn := r.ID == p.Proposer && r.newerThan(p.Seq) && !r.Proposal.equal(p)
 	return proposerHasWithdrawn
 }
 
-// reportLostProposer records a problem for the operator if the proposer of p was replaced or does not respond.
+// reportLostProposer records a problem for the operator if the process that proposed the cluster p has lost its data or does not
+// respond.
 func (m *Machine) reportLostProposer(p *Proposal) {
 	const nextStep = "If its data directory is permanently lost, restart this member with a new data directory: it has no data yet"
 	x := p.member(p.Proposer)
@@ -257,7 +260,8 @@ func (m *Machine) resolveProposal(out *Output) bool {
 	return true
 }
 
-// ownProposalValid reports whether the proposal of this process still agrees with its settings, which a restart can change.
+// ownProposalValid reports whether the cluster p, which this process has proposed, matches the current settings. The process may have
+// restarted with other settings since it made the proposal.
 func (m *Machine) ownProposalValid(p *Proposal) bool {
 	if !m.matchesSettings(p) {
 		return false

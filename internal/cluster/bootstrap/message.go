@@ -16,12 +16,12 @@ type Member struct {
 	// PeerAddrs and ClientAddrs are the addresses for members and for clients.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Placeholder is true if this member did not respond to the process that proposed the cluster. The proposer has then generated the
-	// member's ID, and the cluster reserves this ID for a process that later joins under the member's name.
+	// Placeholder is true if this member did not respond when the cluster was proposed. The proposer has generated an ID for it. A
+	// process that later joins with this member's name receives that ID.
 	Placeholder bool `json:"placeholder,omitempty"`
 }
 
-// Proposal is a new cluster that one of its members has proposed.
+// Proposal describes a cluster that a process proposes to form, with itself as one of the members.
 type Proposal struct {
 	// Cluster is the random ID of the cluster, never 0. It is unique per proposal.
 	Cluster uint64 `json:"cluster,string"`
@@ -31,11 +31,11 @@ type Proposal struct {
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
-	// History is true if the new cluster records the history of its key changes from the start. It is true only if all members that
-	// responded to the proposer have set [Settings.History]. Versions of Concord with feature level 1 never set this field.
+	// History is true if the new cluster starts with its change history enabled. All founding members that have responded must request
+	// this with [Settings.History]. Concord versions with feature level 1 never set this field.
 	History bool `json:"history,omitempty"`
-	// Level is the feature level with which the new cluster starts. It is the lowest [Status.Level] among the members that have responded
-	// to the proposer. If the field History is set and requires a higher feature level, the cluster starts with that higher one.
+	// Level is the initial feature level of the new cluster. It is the lowest [Status.Level] of the proposer and of the proposed
+	// members that have responded. The cluster starts at a higher level if [Proposal.History] requires one.
 	Level uint32 `json:"level,omitempty"`
 }
 
@@ -114,8 +114,8 @@ func (r *Record) isFormedIn(cluster uint64) bool {
 	return r.Phase == Formed && r.Proposal.Cluster == cluster
 }
 
-// newerThan reports whether r is newer than the version of the same Record that had the sequence number seq. A Record in the phase
-// Formed is final, so it always counts as newer.
+// newerThan reports whether r has changed since it had the sequence number seq. It is always true once the cluster is formed, because r
+// is then final.
 func (r *Record) newerThan(seq uint64) bool { return r.Seq > seq || r.Phase == Formed }
 
 // Status is the only message of the bootstrap protocol. It contains the state of the sender.
@@ -139,7 +139,8 @@ type Status struct {
 	ClientAddrs []string `json:"client_addrs,omitempty"`
 	// Keep is true if an operator has decided that the sender keeps its data if a second cluster with the same name is found.
 	Keep bool `json:"keep,omitempty"`
-	// Lineage is [Settings.Lineage]. Older versions of Concord do not send it.
+	// Lineage contains the current and the previous IDs of the sender's cluster; see [Settings.Lineage]. Older versions of Concord do
+	// not send it.
 	Lineage []uint64 `json:"lineage,omitempty"`
 	// History is true if the sender wants a new cluster to record the history of its key changes.
 	History bool `json:"history,omitempty"`

@@ -66,8 +66,8 @@ func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 // addresses of replaced members would fill Bootstrapper.targets. If the process returns later, discovery adds its address again.
 const forgetAfter = 24 * time.Hour
 
-// slowQueryLoop queries the process t about once per minute, until ctx ends or t is a discovered address that has not responded for
-// the time forgetAfter.
+// slowQueryLoop queries the process t about once per minute, until ctx ends. If t was found by discovery, the loop also ends when t has
+// been silent for longer than forgetAfter.
 func (b *Bootstrapper) slowQueryLoop(ctx context.Context, t *target) {
 	responded := time.Now()
 	for {

@@ -52,8 +52,8 @@ func AdvertiseTo(addr, peer string) ([]string, error) {
 	return Advertise(addr)
 }
 
-// isContainerDevice reports whether a container engine, a hypervisor or Kubernetes has created a device for its
-// guests. The addresses of such devices are often the same on all machines.
+// isContainerDevice reports whether the named network interface was created for containers or virtual machines, such as docker0. Such
+// interfaces often have the same IP address on every host.
 func isContainerDevice(name string) bool {
 	const prefixes = "docker podman nerdctl cni cbr virbr lxcbr lxdbr incusbr mpqemubr vmnet flannel cilium_ kube- nodelocaldns"
 	network, ok := strings.CutPrefix(name, "br-") // Docker appends 12 digits of the ID of the network

@@ -51,9 +51,8 @@ func (d delegate) MergeRemoteState(b []byte, _ bool) {
 
 const maxRelayedSize = maxAnnouncementSize + binary.MaxVarintLen64
 
-// appendRelayed appends an announcement and its age to b. The age is the time since any process last observed the announced process
-// directly, in milliseconds, as a uvarint. The age is sent so that an old announcement expires even if other processes continue to
-// relay it.
+// appendRelayed appends the announcement of another process to b, together with its age (a uvarint, in milliseconds). The age is the
+// time since anyone last heard directly from that process. It lets an old announcement expire even if processes keep forwarding it.
 func appendRelayed(b []byte, a Announcement, age time.Duration) []byte {
 	return a.append(binary.AppendUvarint(b, uint64(max(age.Milliseconds(), 0))))
 }
@@ -103,7 +102,7 @@ type gossipBroadcast struct {
 	data []byte
 }
 
-// Name identifies the process. A new broadcast replaces a queued one with the same name.
+// Name returns the ID of the announced process. memberlist replaces a queued broadcast when a new one has the same name.
 func (m gossipBroadcast) Name() string                          { return fmt.Sprintf("%016x", m.id) }
 func (m gossipBroadcast) Invalidates(memberlist.Broadcast) bool { return false }
 func (m gossipBroadcast) Message() []byte                       { return m.data }

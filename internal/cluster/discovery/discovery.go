@@ -51,7 +51,7 @@ type Config struct {
 	Multicast Multicast
 	// Gossip configures the gossip address.
 	Gossip Gossip
-	// Seeds configures the seed addresses. Seed queries require the function Identify.
+	// Seeds configures discovery through known peer addresses. It works only if [Config.Identify] is set.
 	Seeds Seeds
 	// Identify requests the announcement of the process at a peer address over an authenticated peer
 	// connection. It is called concurrently with a timeout of 5 s and must return when ctx ends.
@@ -61,8 +61,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Multicast configures the beacons. The zero value uses the default multicast groups and
-// the default port on every active network interface.
+// Multicast configures how processes find each other with UDP multicast packets. The zero value uses the default multicast groups and
+// port on every active network interface.
 type Multicast struct {
 	// Off disables multicast.
 	Off bool
@@ -156,7 +156,7 @@ type Process struct {
 	// From is the address of the sender, or the seed address that was queried. It is empty if
 	// another process has relayed the announcement.
 	From string
-	// LastSeen is the last time at which a source observed the process.
+	// LastSeen is when the process was last observed by any discovery method, such as multicast or gossip.
 	LastSeen time.Time
 }
 
@@ -238,7 +238,7 @@ func New(cfg Config) (*Discovery, error) {
 	return newDiscovery(cfg, multicastSources, gossipSources, seedSources)
 }
 
-// newDiscovery returns a Discovery with the sources that the functions in kinds create.
+// newDiscovery creates a Discovery. Each function argument sets up one way to find other processes, such as multicast.
 func newDiscovery(cfg Config, kinds ...func(*Discovery) ([]source, error)) (*Discovery, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -267,7 +267,7 @@ func (d *Discovery) Run(ctx context.Context) error {
 	return nil
 }
 
-// Minimum and maximum delay before a failed source is restarted; each failure doubles the delay.
+// The minimum and maximum delay before a failed discovery method, such as gossip, is restarted. Each failure doubles the delay.
 const (
 	firstRetry = time.Second
 	lastRetry  = 30 * time.Second

@@ -21,8 +21,7 @@ import (
 
 // Timing and limits of gossip.
 const (
-	// joinInterval is the time between two attempts to start gossip with a known process that does
-	// not gossip with this process yet.
+	// joinInterval is the time between two attempts to contact a discovered process that is not a gossip peer yet.
 	joinInterval = time.Second
 	// addrCheckInterval is the time between two checks that the gossip address still belongs to this
 	// machine. A process that has no cluster yet uses joinInterval instead.

@@ -106,8 +106,8 @@ func usableInterfaces(list []iface, v4 bool) []iface {
 		switch {
 		case !hasAddr || i.Flags&net.FlagUp == 0:
 		case i.Flags&net.FlagLoopback != 0:
-			// The loopback interface supports IPv4 multicast, although its multicast flag is not
-			// set. It is used only for IPv4; IPv6 multicast is not needed there.
+			// IPv4 multicast works on the loopback interface, even though net.FlagMulticast is not set. IPv6 multicast is not needed on
+			// this interface.
 			if v4 {
 				loopback = append(loopback, i)
 			}

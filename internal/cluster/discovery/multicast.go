@@ -22,10 +22,11 @@ const (
 	// lost.
 	startQueries       = 3
 	startQueryInterval = 150 * time.Millisecond
-	// replyInterval is the minimum time between two responses to multicast queries from senders
-	// that have the cluster secret. foreignReplyInterval is the minimum time for other senders.
-	// Each response goes to the whole multicast group. Therefore one response answers several
-	// queries, and an attacker cannot use a forged query to send responses to another host.
+	// These constants are the minimum times between replies to multicast queries. replyInterval is for senders with the cluster secret,
+	// and foreignReplyInterval for all others.
+	//
+	// Replies go to the whole multicast group, so one reply serves several queries. This also keeps an attacker from directing replies
+	// at another host with forged queries.
 	replyInterval        = 100 * time.Millisecond
 	foreignReplyInterval = time.Second
 	// interfaceCheckInterval is the minimum time between two searches for new network interfaces.
@@ -34,8 +35,7 @@ const (
 
 // groupConn sends and receives packets of a multicast group on all network interfaces.
 type groupConn interface {
-	// updateInterfaces joins the group on new network interfaces and reports whether it found new
-	// ones.
+	// updateInterfaces joins the multicast group on each new network interface, and reports whether there were any.
 	updateInterfaces() bool
 	send(packet []byte)
 	receive(buf []byte) (n int, from netip.AddrPort, err error)
@@ -54,8 +54,8 @@ type multicast struct {
 	queried, foreignQueried chan struct{} // a beacon requested a response
 }
 
-// multicastSources returns one source for IPv4 and one for IPv6. The sources need a BeaconKey,
-// except during a [Scan].
+// multicastSources sets up discovery by multicast, once for IPv4 and once for IPv6. It returns nil if multicast is off or
+// Config.BeaconKey is missing. A [Scan] needs no BeaconKey.
 func multicastSources(d *Discovery) ([]source, error) {
 	cfg := d.cfg.Multicast
 	scanning := d.cfg.Self == nil
@@ -228,16 +228,16 @@ func (m *multicast) handlePacket(packet []byte, from netip.AddrPort) {
 	m.requestResponse(p, m.queried)
 }
 
-// requestResponse schedules a response to the beacon p, by waking sendLoop through the channel wake. It does so only if p is a query
-// and this process has an announcement to send.
+// requestResponse wakes sendLoop to answer the multicast packet p. It does nothing if p is not a query, or if this process has nothing
+// to announce.
 func (m *multicast) requestResponse(p beacon, wake chan<- struct{}) {
 	if _, announces := m.registry.current(); announces && p.kind != beaconAnnounce {
 		signal(wake)
 	}
 }
 
-// reportForeign records that the sender of the beacon p belongs to another cluster. It ignores a
-// sender that runs only a [Scan].
+// reportForeign records that the multicast packet p comes from a process of another cluster. It ignores packets from processes that
+// only search the network with [Scan].
 func (m *multicast) reportForeign(p beacon, reason ForeignReason, from netip.AddrPort) {
 	if p.cluster != "" && p.kind != beaconAnonymousQuery {
 		id := binary.LittleEndian.AppendUint64(nil, p.instance)

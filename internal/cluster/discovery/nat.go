@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// hypervisorNAT maps the gateway address of each known hypervisor's NAT to the IP address that the hypervisor gives to all its virtual
-// machines. Other machines cannot connect to that IP address.
+// hypervisorNAT lists the default NAT networks of known hypervisors. The map key is the gateway address. The value is the IP address
+// that every virtual machine in such a network gets. Other machines cannot connect to that address.
 var hypervisorNAT = map[string]string{
 	"10.0.2.2":    "10.0.2.15",    // VirtualBox, and so Vagrant; QEMU
 	"192.168.5.2": "192.168.5.15", // Lima
@@ -22,8 +22,8 @@ func reachableInterfaces() ([]iface, error) {
 	return withoutHypervisorNAT(list, defaultGateway()), err
 }
 
-// withoutHypervisorNAT checks whether an interface in list is behind the NAT of a hypervisor. If so, it returns only the other
-// Ethernet interfaces that have a unicast address. If there is no NAT, or no such other interface, it returns list unchanged.
+// withoutHypervisorNAT filters the network interfaces of a virtual machine. It drops the hypervisor's NAT interface, and keeps only
+// Ethernet interfaces with a global unicast address. It filters nothing if there is no NAT interface, or if no interface would remain.
 func withoutHypervisorNAT(list []iface, gateway netip.Addr) []iface {
 	guest, err := netip.ParseAddr(hypervisorNAT[gateway.String()])
 	isNAT := func(i iface) bool { return slices.Contains(i.addrs, guest) }

@@ -15,8 +15,7 @@ const (
 	// maxProcesses is the maximum number of processes in the registry. If it is full, a new process
 	// replaces the one with the oldest LastSeen.
 	maxProcesses = 256
-	// maxForeign is the maximum number of foreign processes in the registry. If there are more, new
-	// ones are ignored. This also limits the number of log messages about them.
+	// maxForeign limits how many processes of other clusters are remembered and logged. Further ones are ignored.
 	maxForeign = 64
 	// expireAfter is how long a process may remain unobserved before it is removed.
 	expireAfter = 10 * time.Minute
@@ -161,9 +160,8 @@ func (r *registry) observe(a Announcement, source, from string, age time.Duratio
 	s := Process{Announcement: a, Source: source, From: from, LastSeen: now.Add(-age)}
 	r.mu.Lock()
 	if announces && a.ID == self.ID {
-		// The announcement has the ID of this process. This process also receives its own announcements, but they are older than the
-		// current one or equal to it. Any other announcement comes from a second process that uses the same data directory or a copy
-		// of it.
+		// An announcement with this process's ID is normally an echo of its own current or earlier announcement. If it is neither, a
+		// second process uses the same data directory, or a copy of it.
 		contradicts := !self.newer(a) && !a.SameContent(self)
 		if a.newer(self) || contradicts {
 			r.addConflict(Conflict{Kind: DuplicateID, A: self, B: a})
@@ -235,8 +233,8 @@ func (r *registry) removeExpired(now time.Time) {
 	maps.DeleteFunc(r.foreign, func(_ foreignKey, s ForeignProcess) bool { return now.Sub(s.LastSeen) >= expireAfter })
 }
 
-// detectConflicts records a conflict if the announcement a has another cluster ID than this process
-// or another known process. mu must be held.
+// detectConflicts compares the cluster ID in a received announcement with those of this process and all known processes. It records a
+// conflict if two non-zero IDs differ. mu must be held.
 func (r *registry) detectConflicts(self, a Announcement) {
 	excludes := func(x Announcement) bool {
 		return x.ClusterID != 0 && a.ClusterID != 0 && x.ClusterID != a.ClusterID
@@ -253,7 +251,7 @@ func (r *registry) detectConflicts(self, a Announcement) {
 	}
 }
 
-// addConflict records a conflict if it is new. mu must be held.
+// addConflict records that two processes cannot be members of the same cluster, unless this is already known. mu must be held.
 func (r *registry) addConflict(c Conflict) {
 	key := conflictKey{kind: c.Kind, a: min(c.A.ID, c.B.ID), b: max(c.A.ID, c.B.ID)}
 	if c.Kind == DuplicateID {
@@ -284,9 +282,8 @@ func (r *registry) addForeign(s ForeignProcess, host string) {
 	r.wakeDispatch()
 }
 
-// gossipTargets returns the gossip addresses of the known processes that do not gossip with this process yet. The parameter connected
-// contains the IDs of the processes that already do. For each of these connected processes, gossipTargets sets LastSeen to the current
-// time.
+// gossipTargets returns the gossip addresses of the known processes that are not connected yet. The argument contains the IDs of the
+// connected processes. As a side effect, gossipTargets sets their LastSeen to the current time.
 func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -303,9 +300,8 @@ func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	return addrs
 }
 
-// gossipAddrs returns the addresses at which to start gossip with p. A process in several networks announces only one gossip
-// address, which this process may be unable to reach. If p has responded to a seed query at another IP address, the result
-// therefore also contains that IP address with the gossip port.
+// gossipAddrs returns the addresses to try for gossip with p. The first is the address that p announces, which can be in an unreachable
+// network. If p has answered a direct query from another IP address, that IP address is tried too.
 func gossipAddrs(p *Process) []string {
 	announced, _ := netip.ParseAddrPort(p.GossipAddr) // the announcement is valid
 	from, err := netip.ParseAddrPort(p.From)

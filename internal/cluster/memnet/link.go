@@ -42,7 +42,7 @@ type packet struct {
 	arrival time.Time
 }
 
-// newLink returns a connection that the address from has opened to the address to. n.mu must be held.
+// newLink returns a simulated connection between two addresses. The first address is the side that dials. n.mu must be held.
 func newLink(n *Network, from, to string) *link {
 	l := &link{net: n}
 	l.changed.L = &l.mu
@@ -77,7 +77,8 @@ func (d *deadline) set(at time.Time, wake func()) {
 	}
 }
 
-// receive appends data to the inbox. Data never overtakes earlier data, even if the delay has decreased.
+// receive queues incoming bytes, which become readable after the simulated network delay. The bytes stay in order, even if the delay
+// decreases.
 func (e *conn) receive(b []byte) {
 	e.inbox = append(e.inbox, b...)
 	delay := e.incoming.send(len(b)) + e.link.route.Delay
@@ -148,8 +149,9 @@ func (e *conn) Write(b []byte) (sent int, err error) {
 		case e.write.passed():
 			return sent, e.fail("write", os.ErrDeadlineExceeded)
 		case !l.route.Cut && e.peer.closed && e.arrived() == len(e.inbox):
-			// The news of the close must not overtake delayed data. gRPC would retry its calls in a busy loop until its
-			// reader has that data, and virtual time would stand still.
+			// The peer has closed the connection. Return EPIPE only when all data from the peer has passed the simulated network delay.
+			// If EPIPE came sooner, gRPC would spin while it waits for that data. A spinning goroutine stops virtual time, so the data
+			// would never arrive.
 			return sent, e.fail("write", syscall.EPIPE)
 		case len(b) == 0:
 			return sent, nil

@@ -26,8 +26,8 @@ type Network struct {
 
 // Route describes the connections that one address opens to another. The zero Route has no fault and no latency.
 type Route struct {
-	// Cut blocks all data on the connections of this route, like a network partition. Connections that are opened in the opposite
-	// direction still work, as behind a firewall.
+	// Cut blocks all data on this route's connections. If the route from A to B is cut, connections that B opens to A still work, as
+	// with a firewall.
 	Cut bool
 	// Delay is the latency in each direction.
 	Delay time.Duration
@@ -171,7 +171,8 @@ func (n *Network) Partition(groups map[string]int) {
 	n.updateLinks()
 }
 
-// SetRoute changes the existing and the future connections that the address from opens to the address to.
+// SetRoute sets the simulated network conditions between two addresses. They apply to all existing and future connections that the
+// first address opens to the second.
 func (n *Network) SetRoute(from, to string, r Route) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,7 +13,8 @@ type wire struct {
 	sent int64     // in bytes
 }
 
-// wire returns the wire from one address to another, and creates it if needed. n.mu must be held.
+// wire returns the bandwidth simulator that all connections from the first address to the second share. It creates the simulator if
+// needed. n.mu must be held.
 func (n *Network) wire(from, to string) *wire {
 	key := [2]string{from, to}
 	if n.wires[key] == nil {

@@ -146,8 +146,8 @@ func (r *Ring) Gossip() [][]byte {
 	return out
 }
 
-// Beacon returns the beacon cipher. It encrypts with the first secret, and can decrypt
-// with any secret. Changes of the Ring take effect immediately.
+// Beacon returns the cipher for multicast discovery packets. It encrypts with the first secret in r, and decrypts with any of them. The
+// cipher follows later changes of the secrets immediately.
 func (r *Ring) Beacon() cipher.AEAD { return ringAEAD{ring: r} }
 
 // Server returns the TLS configuration for inbound peer connections; see [Keys.Server].

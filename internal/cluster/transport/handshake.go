@@ -30,8 +30,10 @@ type hello struct {
 	purpose  uint8
 	cluster  uint64
 	from, to uint64 // to is 0 in a call
-	// incarnation is a number that identifies one run of the sender's process. link is a number that the three connections to a peer
-	// (one per [Channel]) have in common; it is 0 if the connection carries a stream or a call.
+	// incarnation changes each time that the sender's process restarts.
+	//
+	// A member opens three connections to each peer, one per [Channel]. They all have the same value in "link", which shows that they
+	// belong together. Connections for a single stream or call use 0.
 	incarnation, link uint64
 	scope             uint32 // see scopeChecksum
 }
@@ -64,7 +66,7 @@ const (
 	UnknownVersion
 	// WrongMember: the member at the address has another ID than expected.
 	WrongMember
-	// Self: the address belongs to the member that opened the connection.
+	// Self: the member has connected to itself.
 	Self
 	// Removed: the member that opened the connection was removed from the cluster.
 	Removed
@@ -72,15 +74,14 @@ const (
 	NoCluster
 	// Busy: the process at the address has too many connections.
 	Busy
-	// Superseded: the member that opened the connection has already opened a newer one to the same
-	// process.
+	// Superseded: the dialing member has already opened a newer connection to the same process.
 	Superseded
-	// OtherHistory: the process at the address belongs to a cluster that was recovered from a single member, and the member that opened
-	// the connection is not part of that recovered cluster.
+	// OtherHistory: the contacted process belongs to a cluster that went through a disaster recovery. The connecting member is not part
+	// of the recovered cluster.
 	OtherHistory
 	// OtherScope: the two processes have different values of [Config].Scope.
 	OtherScope
-	// IDInUse: another process with the ID of the member that opened the connection is still connected.
+	// IDInUse: another process is still connected with the same member ID as the dialing member.
 	IDInUse
 )
 

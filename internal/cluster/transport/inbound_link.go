@@ -56,17 +56,17 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed identifies the newest link from this peer that is known to have worked, by its sequence number. When this link ends,
-	// connEnded reports the identified link as lost. Once a message or ping has arrived on this link, lastUsed is this link's own number.
-	// Until then, it is the number of the working link that this link has replaced. If there was none, it is 0, and no loss is reported.
+	// lastUsed identifies the peer's newest link that has carried a message or ping, by its sequence number. This is either this link,
+	// or an earlier one that it has replaced. When this link ends, connEnded reports that number as lost. 0 means that there is nothing
+	// to report.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.
 	conns  [channels]net.Conn
 	active int  // number of open connections
 	closed bool // after a failure, after RemovePeer, or replaced by a newer link
-	// contested is the time at which this member first rejected another process that claimed the same member ID as the connected peer. It
-	// is the zero time if there was no such rejection.
+	// contested is set if a second process tries to connect with this peer's member ID. It is the time of the first rejected attempt,
+	// or zero.
 	contested time.Time
 }
 
@@ -80,9 +80,9 @@ func (l *inboundLink) excludes(h hello) bool {
 	return l.incarnation != h.incarnation && !l.closed && l.conns[Control] != nil
 }
 
-// recordRival records that this member has rejected a second process with the same member ID as the connected peer. Such rejections are
-// normal after a restart of the peer, until the connections of its old process time out. recordRival therefore logs a warning only if
-// the rejections continue for more than twice PeerTimeout. t.mu must be held.
+// recordRival is called when a connection is rejected because another process with the same member ID is connected. This is normal
+// after a peer restarts, until its old connections time out. So recordRival warns only if the rejections continue for more than
+// 2*PeerTimeout. t.mu must be held.
 func (l *inboundLink) recordRival(conn net.Conn) {
 	if l.contested.IsZero() {
 		l.contested = time.Now()

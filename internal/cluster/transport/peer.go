@@ -257,9 +257,8 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// reportUp calls Handler.PeerUp to report that the peer is reachable through the outbound link l. If the peer was reported as down after l
-// was opened, l may be broken too. In that case, reportUp does nothing until the peer has responded to a ping that was sent after the call
-// of Handler.PeerDown.
+// reportUp calls Handler.PeerUp if the link l proves that the peer is reachable. A link that was opened before the last
+// Handler.PeerDown may be broken. It is proof only after the peer has answered a new ping on it.
 func (p *peer) reportUp(l *outboundLink) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -297,9 +296,9 @@ func (p *peer) reportDown(incarnation, opened uint64) {
 	}
 }
 
-// inboundUp is called when the peer has connected to this member. If the peer has restarted, the
-// outbound link may still be connected to the old process, and inboundUp closes it. An outbound link
-// that is newer than the inbound link stays open, because the inbound link may be the outdated one.
+// inboundUp is called when the peer has connected to this member. If the inbound and outbound links lead to different processes, the
+// peer has restarted. inboundUp then closes the outbound link, but only if it is the older link. Otherwise, the inbound link may be the
+// stale one.
 func (p *peer) inboundUp(inbound *inboundLink) {
 	if l := p.link.Load(); l != nil && l.incarnation != inbound.incarnation && l.opened < inbound.opened {
 		l.fail(errRestarted)

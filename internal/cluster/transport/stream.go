@@ -20,8 +20,8 @@ const (
 	streamFrame = 32 << 10
 	// maxErrorText is the maximum size of an error text. Longer texts are truncated.
 	maxErrorText = 4 << 10
-	// closeTimeout limits two waits before a connection is closed. After a write error, the sender of a stream waits this long for the
-	// receiver's response. After sending a response, a process waits this long for the other side to read it.
+	// closeTimeout is how long a connection stays open so that a last response can get through. A process that has sent a response
+	// waits this long for its peer to read it. A process whose write to a stream has failed waits this long for its peer's response.
 	closeTimeout = time.Second
 	// maxStreamDelay is the maximum time for which SendStream waits after a failed stream before it returns.
 	maxStreamDelay = 30 * time.Second
@@ -189,7 +189,7 @@ func readResponse(conn net.Conn, limit int) ([]byte, error) {
 	}
 }
 
-// writeResponse sends the result of this side's handler: response, or the text of err.
+// writeResponse answers a request from another process. It sends the response or, if err is not nil, the text of err.
 func writeResponse(conn net.Conn, response []byte, err error) error {
 	if err != nil {
 		text := err.Error()

@@ -48,9 +48,8 @@ type Handler interface {
 	// up. The handler owns payload. A small payload can share a buffer of up to 256 KiB with
 	// others, so copy it if you keep it for a long time.
 	Receive(from uint64, ch Channel, payload []byte)
-	// ReceiveStream handles a stream. If it returns an error, that error is sent to the sender of
-	// the stream. The reader r returns io.EOF only after all data was read. The handler owns the
-	// slice header.
+	// ReceiveStream handles a stream from a peer. If it returns an error, the peer receives that error. r returns io.EOF only after all
+	// data was read. The handler owns the argument "header", and may keep it.
 	ReceiveStream(from uint64, header []byte, r io.Reader) error
 	// ReceiveCall handles a call. The parameter from is the network address of the caller, which is
 	// not necessarily a member of the cluster. If ReceiveCall returns an error, the text of the
@@ -310,9 +309,11 @@ func (t *Transport) RemovePeer(id uint64) {
 	t.closeInbound(id)
 }
 
-// Separate protects a recovered cluster from its former members, which can still run with the same cluster ID. After the call, the
-// transport rejects connections from the given member IDs and from all unknown members, so that they cannot send Raft messages. The reject
-// reason is [OtherHistory]. With the reason [Removed], these members would wrongly conclude that their own cluster has removed them.
+// Separate makes the transport reject the given members, and all unknown members. Use it after a disaster recovery, because members of
+// the old cluster may still run with the same cluster ID.
+//
+// The rejection carries the reason [OtherHistory]. With the reason [Removed], those members would think that the old cluster had
+// removed them.
 func (t *Transport) Separate(removed []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -324,9 +325,9 @@ func (t *Transport) Separate(removed []uint64) {
 	}
 }
 
-// inOtherHistory reports whether connections from the member with the given ID must be rejected, because this cluster was recovered
-// without that member. This applies only after a call of [Transport.Separate], to the IDs in that call and to unknown IDs. mu must be
-// held.
+// inOtherHistory reports whether to reject connections from the given member, because a disaster recovery has excluded it from this
+// cluster. [Transport.Separate] sets the list of excluded members. If that list is not empty, unknown members are rejected too. mu must
+// be held.
 func (t *Transport) inOtherHistory(id uint64) bool {
 	if len(t.separated) == 0 {
 		return false
@@ -390,8 +391,8 @@ type PeerStatus struct {
 	// Dropped is the number of messages that Send has dropped. DroppedControl counts only those on
 	// the Control channel.
 	Dropped, DroppedControl uint64
-	// Sent and Received are the number of bytes on the outbound and the inbound link, not
-	// including TLS overhead, streams and calls.
+	// Sent and Received count the bytes of the messages exchanged with this peer. They exclude TLS overhead, data streams such as
+	// snapshots, and request-response calls.
 	Sent, Received uint64
 	// Err is the error of the last attempt to connect, or nil.
 	Err error

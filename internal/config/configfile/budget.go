@@ -6,14 +6,14 @@ import (
 	"io"
 )
 
-// Limits of an input. A small file can describe more data than fit into memory: aliases in YAML repeat
-// values, and in all formats each key repeats the names of the maps that contain it.
+// These limits keep a small configuration file from expanding to more data than fits into memory. A file expands in two ways: YAML
+// aliases repeat values, and each nested key repeats the names of its parents.
 const (
 	// MaxBytes is the maximum size of an input. It is the maximum size of a gRPC request.
 	MaxBytes = 1<<31 - 1
 	// MaxValues is the maximum number of values in a file, and of files in a directory.
 	MaxValues = 1_000_000
-	// maxDepth is the maximum number of nested maps and lists. The libraries have the same limit.
+	// maxDepth is the maximum nesting depth of maps and lists. The parser libraries have the same limit.
 	maxDepth = 10_000
 	// The keys and values that a file produces may have at most baseBytes + expansion * (size of the file) bytes in total.
 	baseBytes, expansion = 128 << 20, 8
@@ -58,8 +58,8 @@ func checkDepth(line, depth int) error {
 	return nil
 }
 
-// measure subtracts from the budget the size of the keys and values that the node n will produce, before they are built. keyBytes is the
-// length of the key of n, or -1 inside a list.
+// measure computes the size of the keys and values that the parsed node n will produce, and subtracts it from the budget. keyBytes is
+// the length of n's key. Pass -1 for a list element, which has no key.
 func (b *budget) measure(n *node, keyBytes, depth int) error {
 	size := len(n.text)
 	if keyBytes < 0 {

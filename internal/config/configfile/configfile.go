@@ -22,17 +22,18 @@ type Entry struct {
 	Source string
 	// Null is true if the file contains null or no value. Value is then empty.
 	Null bool
-	// List is true if the file contains a list. Value is then JSON.
+	// List is true if this entry's value is a list in the configuration file. Value then contains the list as JSON.
 	List bool
-	// Text is true if the value is a string in a format that distinguishes strings from numbers and booleans, such as JSON.
+	// Text is true if the file gives the value the type string, as with "80" instead of 80 in JSON. It is false for file formats
+	// without types.
 	Text bool
 	// Path is nil unless the format has nested maps.
 	Path *Path
 
-	// outline is the form of Key that [Merge] compares. It results from applying [outlineOf] to each name in the key's path. outline is
-	// empty if it would equal Key.
+	// outline is the form of Key that [Merge] compares. In it, a name such as "/api/v1" becomes ".api.v1", so that it does not look
+	// like nested maps; see [outlineOf]. It is empty if it would equal Key.
 	outline string
-	// typed is the value that [Encode] writes instead of a text. See [WithTypes].
+	// typed is the value as a boolean, number or list. If it is set, [Encode] writes it instead of the string value; see [WithTypes].
 	typed *typedValue
 }
 
@@ -80,10 +81,10 @@ func FormatOf(path string) (Format, error) {
 	return "", fmt.Errorf("%s has no known format: the name must end with .yaml, .yml, .json, .jsonc, .toml, .env or .properties", path)
 }
 
-// Document is a part of a file. Only YAML and .properties files can have several.
+// Document is one document in a configuration file. Only YAML and .properties files can contain several documents.
 type Document struct {
 	File
-	// Line is the number of its first line, or 0 for a directory.
+	// Line is the line of the file at which the document starts. It is 0 if the document was read from a directory.
 	Line int
 }
 
@@ -194,8 +195,8 @@ func lineAt(text string, offset int) int { return 1 + strings.Count(text[:offset
 type collector struct {
 	File
 	index map[string]int
-	// firstEmpty describes the first empty map in the file. The warning about empty maps names only this one, because a Helm chart can have
-	// hundreds.
+	// firstEmpty describes the first empty map in the file. Only this map is named in a warning, because some files, such as Helm
+	// values, have hundreds of empty maps.
 	firstEmpty string
 	splitsMap  bool // true after the warning about a map whose name contains a slash
 }
@@ -228,7 +229,8 @@ func (c *collector) add(e Entry) error {
 	return nil
 }
 
-// warnOfSyntax adds the warning for a text such as #1e90ff that the format does not treat as a value.
+// warnOfSyntax warns that a text was parsed as syntax and is missing from the value. For example, an unquoted #1e90ff is read as a
+// comment.
 func (c *collector) warnOfSyntax(line int, key string, start byte) {
 	c.warn(line, "the text that starts with %c is not stored in %q; if it belongs to the value, write it in quotes", start, key)
 }

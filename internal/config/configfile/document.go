@@ -25,9 +25,8 @@ func DocumentFormat(value []byte) Format {
 	return ""
 }
 
-// CheckDocument returns an error unless a value is valid JSON or YAML and contains a map or a list. A
-// single word is also valid YAML, but is not a document. The value belongs to another program, so it can
-// contain several YAML documents and any tags.
+// CheckDocument checks that value is valid JSON or YAML, and contains a map or a list. A single scalar is rejected. Multiple YAML
+// documents and arbitrary tags are allowed, because another program interprets the value.
 func CheckDocument(format Format, value []byte) error {
 	text := textfile.Decode(value)
 	if format == JSON {
@@ -71,7 +70,8 @@ func checkUniqueNames(n *yaml.Node) error {
 	return nil
 }
 
-// ToJSON converts a YAML, JSON or TOML file with one map. It leaves plain JSON unchanged.
+// ToJSON converts a YAML, JSON or TOML file to JSON. The file must have a single map at its top level. Text that is already valid JSON
+// is returned unchanged.
 func ToJSON(format Format, text string) (string, error) {
 	if json.Valid([]byte(text)) {
 		return text, CheckDocument(JSON, []byte(text))

@@ -71,8 +71,8 @@ func encode(format Format, entries []Entry) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// maxLevels is the maximum nesting depth of the maps in a written file. The limit exists because the indentation grows with the depth. A
-// deeper key is not split further: the name in the innermost map contains its remaining slashes.
+// maxLevels limits the nesting of maps in an exported file, because each level adds indentation. Normally, each slash in a key starts a
+// nested map. At this depth, the rest of the key becomes a single name, such as "x/y/z".
 const maxLevels = 100
 
 // nested converts the entries to nested maps. If possible, key "a/b" becomes {"a": {"b": value}}.
@@ -101,7 +101,7 @@ func nested[Text ~string](entries []Entry) map[Text]any {
 	return root
 }
 
-// yamlText is a name or a value that is encoded as a string when a YAML file is written.
+// yamlText is a string that is quoted in YAML output where necessary, so that it is read back unchanged.
 type yamlText string
 
 // MarshalYAML forces double quotes if the YAML library would otherwise write the text in a style that [Parse] rejects, or reads as a
@@ -117,8 +117,8 @@ func (t yamlText) MarshalYAML() (any, error) {
 	return text, nil
 }
 
-// doubleQuoted escapes a text for double quotes, with only the escapes that POSIX shells know. A line
-// continuation separates CR from LF, because [Parse] treats CR LF as one line end.
+// doubleQuoted escapes text for a double-quoted string of a POSIX shell. [Parse] would read CR LF as a single line end. To preserve
+// both characters, a line continuation (backslash, newline) is inserted between them.
 var doubleQuoted = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`", "\r\n", "\r\\\n\n")
 
 // encodeEnv returns a file from which [Parse] and POSIX shells read the same values.

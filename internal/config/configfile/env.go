@@ -54,7 +54,7 @@ func (p *envParser) checkOneLine(text string) error {
 	return nil
 }
 
-// variable reads the variable that starts in line, which is the first line of p.rest.
+// variable parses one assignment NAME=VALUE. The argument is the first line of the unread input, p.rest.
 func (p *envParser) variable(line string) error {
 	name, value, ok := strings.Cut(line, "=")
 	name = strings.TrimSpace(name)
@@ -100,7 +100,8 @@ func (p *envParser) unquoted(name, text string) (string, error) {
 	return value, checkUnquoted(value, p.line)
 }
 
-// quoted returns the value at the start of text, and skips the rest of its last line.
+// quoted parses the quoted value at the start of text, which can span several lines. It also consumes the rest of the line after the
+// closing quote.
 func (p *envParser) quoted(name, text string) (string, error) {
 	quote, first := text[0], p.line
 	var b strings.Builder

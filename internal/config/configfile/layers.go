@@ -14,14 +14,14 @@ func dotted(name string) string { return strings.ReplaceAll(name, "/", ".") }
 // selects the documents in which NAME has this value, alone or in a list. The parts of a nested NAME are separated by dots or slashes.
 type Selector string
 
-// Base selects the documents without [Document.Conditions].
+// Base selects those documents in a configuration file that apply unconditionally; see [Document.Conditions].
 const Base Selector = "base"
 
 // springConditions contains the property names with which Spring Boot restricts a document to an environment.
 var springConditions = []Selector{"spring.config.activate.on-profile=", "spring.config.activate.on-cloud-platform=", "spring.profiles="}
 
-// Conditions returns the entries that restrict the document d to an environment. These are the entries whose name is in springConditions,
-// or is the NAME of one of the selectors.
+// Conditions returns the entries that restrict the document d to certain environments. These are Spring Boot properties such as
+// spring.profiles, and the entries that a selector tests. For example, the selector env=prod tests the entry "env".
 func (d Document) Conditions(selectors []Selector) (conditions []Entry) {
 	for _, s := range slices.Concat(selectors, springConditions) {
 		conditions = append(conditions, s.Named(d)...)
@@ -37,8 +37,9 @@ func (s Selector) Check() error {
 	return fmt.Errorf("%q is not a number from 1, base or NAME=VALUE", s)
 }
 
-// Select returns the documents that s selects, in the order of the file. The argument all contains every selector on the command line; it
-// determines which documents [Base] excludes.
+// Select returns the documents that match s, in file order. The last argument must list all selectors of the command line. It matters
+// only if s is [Base], which selects the documents without conditions. For example, if env=prod is among the selectors, Base skips
+// documents with the key "env".
 func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {
@@ -49,7 +50,8 @@ func (s Selector) Select(documents []Document, all ...Selector) (selected []Docu
 	return selected
 }
 
-// Matches reports whether the selector has the form NAME=VALUE, and d contains the value.
+// Matches reports whether d satisfies a selector of the form NAME=VALUE. The entry NAME in d must equal VALUE, or be a list that
+// contains VALUE.
 func (s Selector) Matches(d Document) bool {
 	_, want, _ := strings.Cut(string(s), "=")
 	return slices.ContainsFunc(s.Named(d), func(e Entry) bool {
@@ -57,8 +59,8 @@ func (s Selector) Matches(d Document) bool {
 	})
 }
 
-// Named returns the entries of d whose key is NAME, for a selector of the form NAME=VALUE. The keys NAME[0], NAME[1] and so on also match,
-// because Spring writes lists in this form.
+// Named returns the entries of d that the selector s tests. For the selector env=prod, these are the entries with the key env. The keys
+// env[0], env[1] and so on also match, because the Spring framework writes lists in this form.
 func (s Selector) Named(d Document) (named []Entry) {
 	name, _, found := strings.Cut(string(s), "=")
 	for _, e := range d.Entries {

@@ -14,20 +14,22 @@ type Layer struct {
 	Directory bool
 }
 
-// level is a node in the tree of the names of all layers. The keys a.b, a[b] and a/b lead to the same node.
+// level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest has one element for each [role] in which a key can use this name, for example as a value or as a map. The element is the first
-	// entry with that use in the most recently merged [Layer] that has such an entry.
+	// latest has one entry for each [role] of this name, such as value or map. The entry comes from the last input ([Layer]) that has
+	// used the name in that role. If that input has several such entries, the first is kept.
 	latest [roles]*layerEntry
-	// replaceable has one element for each [role] in which a key can use this name, for example as a value or as a map. The element lists
-	// the entries that a later [Layer] replaces if it uses the name in that role.
+	// replaceable lists the entries that a later input ([Layer]) overrides if it defines this name again. There is one list for each
+	// way to define the name, such as value, map or list; see [role].
 	replaceable [roles][]*layerEntry
-	// keys contains the entries of the merged configuration whose key leads to this node of the tree.
+	// keys contains the merged entries whose path ends at this tree node. There can be several if one input spells the same name in
+	// different ways.
 	keys []*layerEntry
 }
 
-// layerOf returns the number of the last layer that uses this name in the role r, such as value or map, or 0 if there is none.
+// layerOf finds the last input ([Layer]) that has used this node's name in the role r, for example as a map. It returns the number of
+// that input, or 0 if there is none.
 func (l *level) layerOf(r role) int {
 	if l.latest[r] == nil {
 		return 0
@@ -41,9 +43,9 @@ type step struct {
 	role role
 }
 
-// replacedBy says when a later [Layer] replaces the entry that the given layer has under this name. It returns the kinds of use (see
-// [role]) that cause the replacement. For example, a map in a later layer replaces a plain value. If the given layer itself uses the name
-// in two roles, these two roles do not replace each other.
+// replacedBy says which later definitions override this name when configuration files are merged. A file defines a name in a [role],
+// such as value or map. For example, the value in db=1 is overridden by the map in db/port=2. The result lists the overriding roles.
+// Two roles do not override each other if the name's own [Layer] already uses both.
 func (s step) replacedBy(layer int) []role {
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {
@@ -147,7 +149,7 @@ func (m *merger) merge(layer Layer, number int) error {
 	return nil
 }
 
-// set gives the value of e to the key with the same name, or adds e as a new key.
+// set adds the entry e to the merged configuration. If its key already exists, the value is replaced.
 func (m *merger) set(e *layerEntry, path []step, forms map[*level]int) error {
 	for _, s := range path {
 		if last := max(s.layerOf(asList), s.layerOf(asValue)); s.role == asElement && 0 < last && last < e.layer {
@@ -183,8 +185,8 @@ func (m *merger) note(later *layerEntry, effect string, earlier *layerEntry) {
 	}
 }
 
-// path returns one step for each name in the key of e, and adds missing nodes to the tree of names. The name of a file is never treated as
-// an element of a list.
+// path splits the key of e into its parts, such as "db" and "port", and returns one tree node for each part. It creates missing nodes.
+// If isFile is true, a suffix such as "[0]" does not count as a list index.
 func (m *merger) path(e *layerEntry, isFile bool) (path []step) {
 	l := &m.root
 	for name, r := range splitName(cmp.Or(e.outline, e.Key), m.separators) {

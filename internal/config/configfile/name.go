@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// Path is the position of a value in nested maps. Unlike a key, it shows which slashes are part of a name.
+// Path is the position of a value in nested maps, as a chain of names. It distinguishes {"a": {"b": 1}} from {"a/b": 1}, although both
+// values have the key "a/b".
 type Path struct {
 	parent *Path
 	name   string
 }
 
-// Names returns the names from the top level to the value, or nil if p is nil.
+// Names returns the elements of the path, outermost first, such as ["db", "port"]. It returns nil if p is nil.
 func (p *Path) Names() (names []string) {
 	for ; p != nil; p = p.parent {
 		names = append(names, p.name)
@@ -21,8 +22,8 @@ func (p *Path) Names() (names []string) {
 	return names
 }
 
-// A role is the use that a key makes of one name in its path, for example as a map, a value or a list. In a/b=1, the name a is a map and
-// a/b is a value.
+// role says what a name in the path of a key stands for, such as a map, a value or a list. In db/port=1, "db" is a map and "db/port" is
+// a value.
 type role uint8
 
 const (
@@ -35,8 +36,8 @@ const (
 	roles
 )
 
-// outlineOf returns the form of a name that [Merge] compares. If the name starts with a slash, its slashes become dots. The
-// name /api/v1 then does not make /api a map, just as log.level does not make log a map.
+// outlineOf prepares a name for [Merge], which reads "a/b" as the entry "b" of the map "a". A name with a leading slash, such as
+// "/api/v1", must not be split like this. So its slashes become dots.
 func outlineOf(name string) string {
 	if strings.HasPrefix(name, "/") {
 		return strings.ReplaceAll(name, "/", ".")
@@ -51,7 +52,8 @@ func (e Entry) withOutline(outline string) Entry {
 	return e
 }
 
-// splitName yields the names in a key, without brackets, and the role of each.
+// splitName splits a configuration key into its path elements, and yields each with its [role]. For example, "a/b" yields "a" as a map
+// and "b" as a value. Brackets, as in "a[b]", are not part of the elements.
 func splitName(key, separators string) iter.Seq2[string, role] {
 	return func(yield func(string, role) bool) {
 		lastBracket := -1
@@ -81,8 +83,8 @@ func splitName(key, separators string) iter.Seq2[string, role] {
 	}
 }
 
-// roleBefore returns the [role] of one name in the path of a key, for example map or value. rest is the part of the key that follows this
-// name.
+// roleBefore tells how a key uses one of its name parts. The argument is the text after that part. For example, "db" is a map in
+// "db/port", a list in "db[0]", and a value in "db".
 func roleBefore(rest string) role {
 	switch {
 	case rest == "":

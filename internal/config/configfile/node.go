@@ -16,18 +16,18 @@ const (
 	mapNode
 )
 
-// node is a value in a YAML, JSON or TOML file. The aliases of a YAML value share its children.
+// node is a value in a YAML, JSON or TOML file. A YAML alias (*name) uses the same child nodes as the value that it refers to.
 type node struct {
 	kind nodeKind
 	line int
 	// text is the value of a scalar.
 	text string
-	// typed is true if the file contains a number or a boolean.
+	// typed is true if the value of this node is a number or a boolean, and not a string.
 	typed bool
 	// null is true if the value is missing; text is then empty.
 	null bool
-	// swallowed is set if the author probably wrote a value that YAML reads as syntax, so that the value is empty. It is
-	// the character that has caused this: # in "color: #fff", or : in "{port:80}". It leads to a warning.
+	// swallowed is used to warn about a YAML value that is probably empty by mistake. It is the character to blame, or 0. In "color:
+	// #fff" it is '#', which starts a comment. In "{port:80}" it is ':', because YAML reads "port:80" as a name.
 	swallowed byte
 	// children contains the values of a list or map, in file order. names contains the keys of a map,
 	// in the same order. index maps each key to its position.
@@ -115,7 +115,8 @@ func (n *node) flatten(at *Path, path, outline []byte, out *collector) error {
 	return out.add(e.withOutline(string(outline)))
 }
 
-// warnOfChanges adds a warning for each part of the leaf n, including nested values, that is not stored as the author probably intended.
+// warnOfChanges warns about values in n that will be stored differently than the file's author probably intended. For example, YAML
+// reads "{port:80}" as a name without a value. It also checks nested values.
 func (n *node) warnOfChanges(key string, out *collector) {
 	if n.swallowed == ':' {
 		out.warn(n.line, "a name with a colon has no value in %q; if the value follows the colon, write a space before it", key)

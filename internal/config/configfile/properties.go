@@ -56,7 +56,8 @@ func isSeparator(line string) bool {
 type propertiesLines struct {
 	rest   string
 	number int // of the last line that was read
-	// last and previous are the last two lines that were read. A continued line counts as empty.
+	// The field last is the line just read, and previous is the line before it. A line that was continued with a backslash counts as
+	// empty.
 	last, previous string
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
-// parseTOML returns nil for a file without content. It has its own check for duplicate names,
-// because the check in toml.Unmarshal needs quadratic time.
+// parseTOML parses a TOML file, and returns nil if the file has no content. It detects duplicate names itself, because toml.Unmarshal
+// needs quadratic time for this.
 func parseTOML(text string) (*node, error) {
 	t := tomlTree{lines: newLines(text), root: &node{kind: mapNode, line: 1}, origins: map[*node]tomlOrigin{}, budget: newBudget(text)}
 	t.parser.Reset([]byte(text))
@@ -86,9 +86,9 @@ func (t *tomlTree) names(key unstable.Iterator) (path []*node, err error) {
 	return path, err
 }
 
-// open returns the child of parent that has the given name. The child is a map or a list. If it
-// does not exist, open creates it with the given [tomlOrigin]. If it exists, its origin must be one
-// of the allowed origins.
+// open returns the named map or list in parent, and creates it if necessary. In TOML, the syntax that defined a table ([tomlOrigin])
+// decides whether the table may be extended later. So a new child records "origin", and an existing child is returned only if its
+// origin is in "allowed".
 func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOrigin) (*node, error) {
 	if child := parent.child(name.text); child != nil && slices.Contains(allowed, t.origins[child]) {
 		return child, nil

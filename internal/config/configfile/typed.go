@@ -17,9 +17,10 @@ func LooksTyped(value []byte) bool {
 	return len(value) > 0 && strings.IndexByte("[tf-0123456789", value[0]) >= 0 && json.Valid(value)
 }
 
-// WithTypes returns entries whose booleans, numbers and lists [Encode] writes with their types. A value remains text if its type would
-// change it, as for 1.10, or for [1, 2], which [Parse] reads without the space. untyped contains the keys of the values that remain text
-// for this reason.
+// WithTypes marks the entries that [Encode] should write as booleans, numbers or lists instead of strings.
+//
+// A value stays a string if the type would change its text. For example, an application would read 1.10 as 1.1, and [Parse] reads [1,
+// 2] without the space. The result untyped lists the keys of such values.
 func WithTypes(format Format, entries []Entry) (typed []Entry, untyped []string) {
 	typed = slices.Clone(entries)
 	for i, e := range entries {
@@ -50,7 +51,8 @@ func typeOf(format Format, value []byte) *typedValue {
 	return v
 }
 
-// isExact reports whether a program can parse text as a boolean or a 64-bit number without losing any of its digits or its notation.
+// isExact reports whether text is a boolean or a 64-bit number that keeps its spelling when it is parsed and printed again. For
+// example, "1.5" is exact, but "1.50" and "007" are not.
 func isExact(text string) bool {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return strconv.FormatInt(n, 10) == text
@@ -60,8 +62,8 @@ func isExact(text string) bool {
 		err == nil && strings.Contains(text, ".") && strconv.FormatFloat(f, 'f', -1, 64) == strings.TrimSuffix(text, ".0")
 }
 
-// typedValue is a boolean, number or list that [Encode] writes with its type. It keeps the digits of numbers and the order of names in all
-// formats.
+// typedValue is a value that [Encode] writes as a boolean, number or list, and not as a string. In every file format, numbers keep
+// their exact digits and map keys keep their order.
 type typedValue struct{ root *node }
 
 func (v *typedValue) MarshalJSON() ([]byte, error) { return v.inline(":") }
@@ -89,7 +91,8 @@ func (n *node) toYAML() *yaml.Node {
 		out.Value = "null"
 	case n.typed:
 	case len(n.text) > len("off") && n.text[0] != '_' && envName.MatchString(n.text):
-		// Only a longer word can be written without quotes, because YAML 1.1 reads short words such as "no" and "off" as booleans.
+		// Let the YAML encoder decide whether this word needs quotes. Words of up to three characters are always quoted, because YAML
+		// 1.1 reads "no" and "off" as booleans.
 		out.Tag = "!!str"
 	default:
 		out.Style = yaml.DoubleQuotedStyle

@@ -18,8 +18,8 @@ func parseYAML(text string) ([]tree, error) {
 	return yamlTrees(text, documents)
 }
 
-// ReadYAML returns the documents of a text for a caller that decodes the types itself. The warnings describe valid syntax that [Parse]
-// rejects or warns of, because a part of the text would be lost.
+// ReadYAML parses text into YAML nodes, one per document, which the caller decodes. Like [Parse], it detects valid YAML that would lose
+// a part of the text, but it only returns warnings for that. For example, an unquoted value such as &secret is read as an anchor.
 func ReadYAML(text string) (documents []*yaml.Node, warnings []string, err error) {
 	if documents, err = yamlDocuments(text); err != nil {
 		return nil, nil, err
@@ -60,19 +60,21 @@ func yamlTrees(text string, documents []*yaml.Node) (trees []tree, _ error) {
 	return trees, nil
 }
 
-// yamlTree converts the nodes of the YAML library. It converts a value with an anchor only once.
+// yamlTree converts the syntax tree of the YAML library to this package's type [node]. A value with a YAML anchor (&name) is converted
+// once and then reused.
 type yamlTree struct {
-	// budget counts the names in all maps, because aliases and merge keys repeat them.
+	// budget limits the total size of the map keys. YAML aliases and merge keys can repeat them many times.
 	budget *budget
 	// anchors contains the converted values that have an anchor. A value is nil during its conversion.
 	anchors map[*yaml.Node]*node
 }
 
-// swallowedSyntax matches "-" or "name:" followed by a non-ASCII character. With a normal space in place of that character, the text would
-// be a list item or a map.
+// swallowedSyntax helps to detect an invisible character, such as a non-breaking space, after "-" or "name:". Such a line looks like a
+// list item or a map entry, but YAML reads it as a string.
 var swallowedSyntax = regexp.MustCompile(`^(?:-|[\w./-]+:)([^\x00-\x7f])`)
 
-// block converts a value in a position where a map or list can start.
+// block converts a YAML value at a position where a map or list is allowed. It rejects "-" or "name:" followed by an invisible
+// character instead of a space. Such text looks like a list or map, but YAML reads it as a string.
 func (t *yamlTree) block(n *yaml.Node) (*node, error) {
 	if n.Kind == yaml.ScalarNode && n.Style == 0 {
 		if found := swallowedSyntax.FindStringSubmatch(n.Value); found != nil && invisible([]rune(found[1])[0]) {
@@ -232,9 +234,9 @@ func (t *yamlTree) pair(key, value *yaml.Node) (string, *node, error) {
 	return name.text, child, t.budget.spend(name.line, len(name.text))
 }
 
-// swallowed detects an empty value whose author probably meant a text: YAML reads #1e90ff as a comment, &secret as an
-// anchor, and >5 as the start of a block. It returns the first character of that text, or 0. keyComment is the comment
-// after the name of the value.
+// swallowed detects an unquoted value that YAML has read as syntax, so that the value became empty. For example, &secret is an anchor,
+// >5 starts a block, and a hex color is a comment. It returns the first character of the lost text, or 0. keyComment is the YAML
+// comment after the key.
 func swallowed(value *yaml.Node, keyComment string) byte {
 	switch {
 	case value.Kind != yaml.ScalarNode || value.Value != "":

@@ -17,7 +17,8 @@ import (
 
 // yamlDocuments returns the documents that are not empty. It does not expand aliases.
 func yamlDocuments(text string) ([]*yaml.Node, error) {
-	// The mask is a random word that replaces problematic text; see yamlMask. It starts with Q, because \Q is not a YAML escape sequence.
+	// The YAML library would misread some parts of the text. Replace them with a random word during parsing. The word starts with Q,
+	// because \Q is not a valid escape sequence.
 	mask := yamlMask("Q" + rand.Text()[:12])
 	masked := mask.hide(text)
 	documents, err := decodeYAML(masked)
@@ -27,7 +28,8 @@ func yamlDocuments(text string) ([]*yaml.Node, error) {
 	source := newYAMLSource(masked)
 	complete := func(n *yaml.Node) error {
 		source.markText(n)
-		// Read the comment after a missing value from the source, because the library can attach it to any of several nodes.
+		// If a key has no value, take the comment that follows it directly from the source text. The YAML library does not always
+		// attach that comment to the same node.
 		if isOmitted(n) {
 			n.LineComment = commentStart(source.at(n))
 		}
@@ -192,8 +194,8 @@ func (m yamlMask) reveal(text string, doubleQuoted bool) string {
 	return strings.Join(parts, "")
 }
 
-// checkSeparators returns an error if the documents depend on whether U+2028 and U+2029 end a line, as in YAML 1.1,
-// or are normal characters, as in YAML 1.2. Programs write both versions, usually without naming the version.
+// checkSeparators rejects a text that is ambiguous because of the characters U+2028 or U+2029. They end a line in YAML 1.1, but not in
+// YAML 1.2. Both versions are in use, and files rarely state theirs.
 func checkSeparators(text string, documents []*yaml.Node) error {
 	first := strings.IndexAny(text, "\u2028\u2029")
 	if first < 0 {
@@ -250,7 +252,8 @@ func yamlError(text, masked string, err error) error {
 		}
 	}
 	if strings.HasPrefix(message, "unknown anchor") {
-		// Omit the name of the anchor from the message, because it can be a password that starts with *.
+		// YAML reads an unquoted password such as *secret as a reference to an anchor. Omit the anchor's name, so that the error does
+		// not reveal the password.
 		message = "unknown anchor; write a text that starts with * in quotes"
 	}
 	if strings.HasSuffix(message, "cannot start any token") {
@@ -262,9 +265,8 @@ func yamlError(text, masked string, err error) error {
 	return fmt.Errorf("line %d: %s", number, message)
 }
 
-// failingLine returns the number of lines of text that the library must read to report the same error as for
-// the whole text. The library's own number is missing for some errors, and is often the start of the
-// enclosing map.
+// failingLine returns the line number of the YAML syntax error in text. It searches for the shortest prefix of text that causes the
+// same error. The YAML library's own line number is unreliable: it can be missing, or point to the start of the enclosing map.
 func failingLine(text string) int {
 	message := func(text string) string {
 		_, err := decodeYAML("\n" + text) // the library treats positions in the first line as unknown

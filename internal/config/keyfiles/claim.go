@@ -17,8 +17,8 @@ import (
 // ErrInUse means that a path cannot be used, because another command manages it and would delete or replace the file.
 var ErrInUse = errors.New("in use")
 
-// CheckOutside returns [ErrInUse] if path is a directory that [Files] manages, or lies inside one, because the next write of Files would
-// delete the file. Each command that writes to a user-supplied path calls CheckOutside. The path does not have to exist.
+// CheckOutside returns [ErrInUse] if path is, or is inside, a directory that the type [Files] manages. A file there would be deleted at
+// the next update of the directory. Each command calls CheckOutside before it writes to a user-supplied path. The path need not exist.
 func CheckOutside(path string) error { return checkParents(path, resolve(path)) }
 
 func checkParents(path, dir string) error {
@@ -38,7 +38,7 @@ func isOwned(dir string) bool {
 	return err == nil && info.Mode()&fs.ModeSticky == 0 && exists(filepath.Join(dir, ownerFile))
 }
 
-// resolve returns an absolute path without symbolic links in the part that exists.
+// resolve makes path absolute and resolves its symbolic links. The last elements of the path do not have to exist.
 func resolve(path string) string {
 	if absolute, err := filepath.Abs(path); err == nil {
 		path = absolute
@@ -59,12 +59,13 @@ func Marker(path, kind string) string {
 	return filepath.Join(filepath.Dir(path), fmt.Sprintf(".concord-%x.%s", name[:8], kind))
 }
 
-// FileClaim is like [Files.Claim] for a single file. The zero value reserves no file.
+// FileClaim reserves one output file against conflicting writers, as [Files.Claim] does for a directory. The zero value reserves no
+// file.
 type FileClaim struct{ marker *os.File }
 
-// Hold reserves the file at path for this process; see [FileClaim]. The path must contain no symbolic links, so the caller resolves them
-// first. Call Hold before each write, because the directory may have been deleted since the last call, or one of the resolved links may
-// have a new target.
+// Hold reserves the file at path for this process; see [FileClaim]. The caller must first resolve all symbolic links in path.
+//
+// Call Hold again before each write. In the meantime, the directory may have been deleted, or a link may have changed.
 func (c *FileClaim) Hold(path, source string) error {
 	path = Marker(path, "lock")
 	if holds(c.marker, path) {
@@ -76,14 +77,16 @@ func (c *FileClaim) Hold(path, source string) error {
 	return err
 }
 
-// turnSuffix is appended to the name of the marker file to form the name of the file that [FileClaim.AwaitTurn] locks.
+// turnSuffix ends the name of the lock file with which processes take turns at writing one output file; see [FileClaim.AwaitTurn].
 const turnSuffix = "-turn"
 
-// AwaitTurn waits for an exclusive lock among the processes that write this file, or until ctx ends. The caller holds the lock
-// while it reads the keys and writes the file, so old values cannot overwrite newer ones. If c has no marker file, there is no lock.
+// AwaitTurn locks the output file against other writing processes, and returns the unlock function. Hold the lock while reading from
+// the store and writing the file, so that old values cannot overwrite newer ones.
+//
+// It returns without the lock if ctx ends, if c has no output file, or if the lock file cannot be opened.
 func (c *FileClaim) AwaitTurn(ctx context.Context) (end func()) {
-	// Continue without a lock if there is no marker file, or if the lock file cannot be created. In the second case, the caller's own write
-	// reports the cause.
+	// If the lock file cannot be created, continue without a lock. The caller will see any file system error when it writes its own
+	// file.
 	if c.marker == nil || touch(c.marker.Name()+turnSuffix) != nil {
 		return func() {}
 	}
@@ -110,13 +113,13 @@ func (c *FileClaim) Release() {
 	c.marker = nil
 }
 
-// holds reports whether the open file marker is still the file at path. marker is a result of [claim], or nil.
+// holds reports whether path still refers to the given open file. The file comes from [claim], and may be nil.
 func holds(marker *os.File, path string) bool {
 	return marker != nil && marker.Name() == path && atomicfile.HasName(marker)
 }
 
-// claim opens the file at path and takes a shared lock on it. The first process that claims the file writes text to it. While the file is
-// locked, a process that passes a different text receives [ErrInUse].
+// claim reserves the file at path with a shared lock. Processes can share the file only if they pass the same text. The first process
+// writes its text to the file. While the file is locked, a process with another text gets [ErrInUse].
 func claim(path, text string) (*os.File, error) {
 	for range 10 { // retry, because another process can delete the file when it releases its claim
 		if err := touch(path); err != nil {

@@ -18,7 +18,7 @@ type Directory struct {
 	Entries []configfile.Entry
 	// Ignored contains the paths of skipped files and directories, such as hidden files.
 	Ignored []string
-	// Empty contains the paths of subdirectories without files, for which no key exists.
+	// Empty contains the paths of the subdirectories that have no files. They produce no keys.
 	Empty []string
 }
 
@@ -121,7 +121,8 @@ func (r *directoryReader) readFile(name string, info fs.FileInfo) error {
 	return nil
 }
 
-// dumpFile exists while [WriteDirectory] writes a directory, and remains after a crash.
+// dumpFile is the name of a file that marks a directory as incomplete. [WriteDirectory] creates it first and removes it last, so it
+// remains after a crash.
 const dumpFile = ".concord-dump"
 
 func incompleteError(dir string) error {

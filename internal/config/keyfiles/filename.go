@@ -60,9 +60,8 @@ func localName(goos string, escapePercent bool) func(name string, top, foldedTwi
 	}
 }
 
-// escapedNames returns the path of the file for each key. It calls the function escape for each name in the path. The argument top is true
-// for the first name of a path. The argument foldedTwice is true if another name in the same directory differs only in upper and lower
-// case.
+// escapedNames converts each key to a file path. The callback escapes one path element. Its argument "top" is true for the first
+// element of a path. Its argument "foldedTwice" is true if the element differs only in case from another name in its directory.
 func escapedNames(keys []string, escape func(name string, top, foldedTwice bool) string) ([]string, error) {
 	paths := configfile.SplitKeys(keys)
 	// Group the file names that are in the same directory and differ only in upper and lower case.

@@ -39,7 +39,8 @@ func ownName(name string) bool {
 // Files is a directory with one file per key, for a program on this machine. The name of a file is its key, unless
 // the system does not allow that name.
 type Files struct {
-	// Dir must be new, empty, or written by Files; otherwise the error is [ErrNotEmpty].
+	// Dir is the path of the directory. If it exists, it must be empty or have been written by [Files]. Otherwise the error is
+	// [ErrNotEmpty].
 	Dir string
 	// Access sets the mode and the owner of the files. By default, only the current user can read them.
 	Access atomicfile.Access
@@ -49,13 +50,13 @@ type Files struct {
 	marker *os.File // the locked ownerFile; nil without a claim
 }
 
-// Names returns the path of the file for each entry, with slashes, or a [configfile.KeyError].
+// Names converts the key of each entry to a slash-separated file path. It returns a [configfile.KeyError] if a key cannot be converted.
 func (*Files) Names(entries []configfile.Entry) ([]string, error) {
 	return localNames(keysOf(entries), runtime.GOOS)
 }
 
-// Claim reserves the directory of f until the returned function release is called. The parameter source is a text that describes where the
-// files come from. Processes that pass the same text can share the directory.
+// Claim reserves the directory of f for this process, until release() is called. The string "source" describes where the files come
+// from. Processes that pass the same string can share the directory.
 func (f *Files) Claim(source string) (release func() error, err error) {
 	dir, err := f.own()
 	if err != nil {
@@ -72,7 +73,7 @@ func (f *Files) Claim(source string) (release func() error, err error) {
 	}, nil
 }
 
-// hold locks the marker file of dir, and releases the marker file that f held before.
+// hold claims dir for this process by locking the file [ownerFile] in it. It then releases the lock that f held before.
 func (f *Files) hold(dir string) error {
 	marker, err := claim(filepath.Join(dir, ownerFile), ownerText+f.source+"\n")
 	if errors.Is(err, ErrInUse) {
@@ -88,20 +89,23 @@ func (f *Files) hold(dir string) error {
 	return nil
 }
 
-// BeforeRead must be called before the keys for the next write are read. If another process writes a later revision to the
-// directory after this call, the next write of this process does nothing. A comparison of the revisions alone is not enough,
-// because a restore of the cluster lowers them.
+// BeforeRead prevents overwriting newer files from another process. Call it before reading the keys from the store. The next write is
+// skipped if another process has written a higher revision since this call.
+//
+// Files from before this call are overwritten even if their revision is higher, because a restore can lower the cluster's revision.
 func (f *Files) BeforeRead() {
 	data, _ := os.ReadFile(filepath.Join(f.Dir, revisionFile)) // missing before the first write
 	f.seen = string(data)
 }
 
-// errOutdated means that the files in the directory were last written from other keys or values than the expected ones.
+// errOutdated means that the files in the directory do not contain the expected keys and values.
 var errOutdated = errors.New("the files have other entries")
 
-// Outdated reports whether another process has replaced the files in the directory by different ones. The parameter entries contains what
-// this process last wrote. If the files were not replaced, Outdated records the given revision in the directory, so that a slower process
-// does not overwrite them with files of an earlier revision.
+// Outdated reports whether another process has changed the files since this process wrote the given entries. It ignores files of a
+// higher revision that were written after [Files.BeforeRead].
+//
+// If the files are unchanged, Outdated also saves the given revision in their directory. This keeps a slower process from overwriting
+// them with older data.
 func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
 	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
 }
@@ -114,8 +118,8 @@ func hashOf(entries []configfile.Entry) string {
 	return fmt.Sprintf("%x\n", h.Sum(nil))
 }
 
-// publish locks the directory against other processes, and calls write. If write is nil, publish only checks that the directory already
-// contains the entries.
+// publish locks the directory against other processes, and lets the callback write the entries as files. With a nil callback, it only
+// checks that the files are up to date.
 func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write func(string, []string, []configfile.Entry) error) error {
 	names, err := f.Names(entries)
 	if err != nil {
@@ -177,7 +181,8 @@ func (f *Files) CheckSpace(entries []configfile.Entry) error {
 	return err
 }
 
-// stage writes the changed files to stagingDir, and returns their names in dir. The caller holds the lock, and removes stagingDir.
+// stage writes the changed files to the subdirectory stagingDir, and returns their paths relative to dir. The caller must hold the lock
+// of dir, and must remove stagingDir afterwards.
 func (f *Files) stage(dir string, names []string, entries []configfile.Entry) (staged []string, _ error) {
 	if err := os.RemoveAll(filepath.Join(dir, stagingDir)); err != nil { // left by a crash
 		return nil, err
@@ -191,8 +196,8 @@ func (f *Files) stage(dir string, names []string, entries []configfile.Entry) (s
 	return staged, f.write(dir, staged, changed)
 }
 
-// canKeep reports whether the file at path does not need to be rewritten: it contains value, and an earlier run has not left it with a
-// different owner.
+// canKeep reports whether the file at path already has the given content and a suitable owner, so that it needs no rewrite. An earlier
+// run may have set another owner.
 func (f *Files) canKeep(path string, value []byte) bool {
 	old, err := os.ReadFile(path)
 	return err == nil && bytes.Equal(old, value) && f.Access.HasDefaultOwner(path)
@@ -213,7 +218,7 @@ func (f *Files) replace(dir string, names []string, entries []configfile.Entry) 
 	return f.write(dir, names, entries) // sets the access of unchanged files, and replaces the links of Switch
 }
 
-// moveInto renames from to the path to, and merges directories.
+// moveInto moves a file or directory. If the destination is an existing directory, it merges the source's content into it.
 func moveInto(from, to string) error {
 	if info, err := os.Lstat(to); err != nil || !info.IsDir() {
 		return os.Rename(from, to)
@@ -255,7 +260,8 @@ func (f *Files) write(dir string, names []string, entries []configfile.Entry) er
 	return nil
 }
 
-// own creates the directory and its marker file if needed. It returns the directory with symlinks resolved.
+// own creates f.Dir if needed, and marks it as managed by Concord with the file [ownerFile]. It returns the directory's path with
+// symlinks resolved.
 func (f *Files) own() (string, error) {
 	dir := f.Dir
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil { // otherwise dir does not exist
@@ -285,7 +291,8 @@ func createEmpty(dir string, access atomicfile.Access) error {
 		return err
 	}
 	existing, err := os.ReadDir(dir)
-	// Accept a directory with the marker file, because another process that starts at the same time can have created it.
+	// The directory must be empty, unless ownerFile marks it as Concord's. Another process that starts at the same time may have just
+	// created that file.
 	if err == nil && len(existing) > 0 && !exists(filepath.Join(dir, ownerFile)) {
 		err = fmt.Errorf("%s contains %q: %w", dir, existing[0].Name(), ErrNotEmpty)
 	}

@@ -39,8 +39,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 		return errors.Is(err, fs.ErrNotExist)
 	})
 	if previous != "" && hasOnly(dir, previous, names, entries) {
-		// The files are already current, so only update their mode and owner. Switching to a new subdirectory would delete the files of the
-		// previous configuration, which a running program may still be reading.
+		// The files already have the right content, so only update their mode and owner. Writing a new set of files would delete an
+		// older set, which an application may still be reading.
 		return f.write(filepath.Join(dir, previous), names, entries)
 	}
 	deleteWhere(dir, func(name string) bool { return strings.HasPrefix(name, filesPrefix) && name != previous })
@@ -74,8 +74,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 	return err
 }
 
-// deleteWhere deletes the files and directories in dir for which unused returns true, to free space for [Files.Switch]. It ignores errors,
-// because Switch reports at its end what cannot be deleted.
+// deleteWhere deletes the entries of dir that the callback selects, to free disk space for [Files.Switch]. It ignores errors, because
+// Switch later reports the files that cannot be deleted.
 func deleteWhere(dir string, unused func(name string) bool) {
 	existing, _ := os.ReadDir(dir)
 	for _, e := range existing {

@@ -36,8 +36,8 @@ func (t *visit) checkValue() {
 	}
 	for _, a := range t.n.assertions {
 		v := t.v
-		// If the schema names no type, and the text of the key is a number, check it as a number. Otherwise the text would pass every
-		// numeric rule.
+		// If the schema specifies no type, treat text such as "42" as a number for rules like "minimum". These rules ignore strings, so
+		// they would otherwise never fail.
 		if a.onlyFor == "number" && t.n.types == nil && v.asNumber != nil {
 			v = v.asNumber
 		}
@@ -66,7 +66,8 @@ func (c *compiler) types(n *node, v *value) {
 	n.expectedType = strings.Join(names, " or ")
 }
 
-// assertion adds the keyword v to n, and ignores an unknown keyword.
+// assertion compiles a JSON Schema keyword, such as "minimum" or "enum", and adds its check to the subschema n. It ignores unknown
+// keywords.
 func (c *compiler) assertion(n *node, v *value) {
 	add := func(onlyFor, expected string, accepts func(*budget, *value) bool) {
 		var text strings.Builder
@@ -129,8 +130,9 @@ func listedTypes(keyword *value) (types map[string]bool) {
 	return types
 }
 
-// currentKeyword returns the name that the keyword v has in current drafts of JSON Schema. In draft 4, "exclusiveMinimum" and
-// "exclusiveMaximum" are booleans that modify "minimum" and "maximum". For such a boolean, the result is "".
+// currentKeyword returns the modern name of a keyword from JSON Schema draft 4. For example, {"minimum": 1, "exclusiveMinimum": true}
+// is now written {"exclusiveMinimum": 1}. In that schema, "minimum" gives "exclusiveMinimum", and the obsolete boolean keyword gives
+// "".
 func currentKeyword(v *value) string {
 	switch v.name {
 	case "minimum", "maximum":
@@ -190,7 +192,7 @@ func multipleOf(keyword *value) func(*budget, *value) bool {
 
 const maxPatternBytes = 8192
 
-// pattern is a regular expression with the approximate number of its instructions.
+// pattern is a compiled regular expression. pattern.size estimates the number of instructions in the compiled form.
 type pattern struct {
 	regexp *regexp.Regexp
 	size   int

@@ -10,7 +10,7 @@ import (
 type failure struct {
 	at             *value
 	rule, expected string
-	// otherType is true if the failed rule rejects the type of the value, so that no value of this type could pass.
+	// otherType is true if the schema expects a different JSON type, such as a number instead of a string.
 	otherType bool
 }
 
@@ -37,19 +37,21 @@ func quote(text string) string { return shorten(fmt.Sprintf("%q", shorten(text))
 type result struct {
 	failures []failure
 	certain  bool
-	// evaluated contains the properties or items of the checked value to which a subschema may have applied.
+	// evaluated lists the properties or list items that some subschema may have checked. The JSON Schema keywords unevaluatedProperties
+	// and unevaluatedItems need this list.
 	evaluated []*value
 }
 
 func (r *result) failed() bool { return len(r.failures) > 0 }
 
-// checker is the state of one check. After the check has used up its budget of steps, all results are undecided; see [result].
+// checker is the state of one validation against a schema. The number of validation steps is limited. Beyond that limit, each [result]
+// is undecided: neither valid nor invalid.
 type checker struct {
 	budget
 	schema               *Schema
 	nesting, emptyLevels int
-	// If assumeEmptyMaps is true, a missing name counts as present if the schema allows an empty map there. The reason is that an empty map
-	// produces no keys in the store.
+	// assumeEmptyMaps treats a missing property as an empty map, if the schema allows one there. In the store, the two cases look the
+	// same, because an empty map has no keys.
 	assumeEmptyMaps bool
 	selectors       map[string]*value // see selectorsOf
 }
@@ -64,8 +66,9 @@ type visit struct {
 	v *value
 }
 
-// check applies the subschema n to the value v; a nil n accepts all values. If prove is true, check also determines whether v
-// is certainly valid, which costs more steps. Otherwise result.certain is false.
+// check validates v against the subschema n; a nil n accepts all values. v may be only a part of a document, so finding no failure does
+// not prove that the document is valid. If the last argument is true, check also tries to prove this, which costs extra work. It sets
+// result.certain only if the proof succeeds.
 func (c *checker) check(n *node, v *value, prove bool) result {
 	if c.nesting == maxNesting || !c.spend(1) {
 		c.exhaust()
@@ -95,15 +98,18 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 	return t.result
 }
 
-// test checks the value against n, the subschema of the keyword "if" or "not". During this check, a missing property is never assumed to be
-// an empty map.
+// test checks the current value against n, the subschema of an "if" or a "not".
+//
+// An empty map is not stored as a key, so other checks may assume that a missing property is an empty map. test turns this assumption
+// off.
 func (t *visit) test(n *node) result {
 	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
 	t.assumeEmptyMaps = false
 	return t.check(n, t.v, true)
 }
 
-// done reports whether the check can skip the remaining rules. Only CheckAll continues after the first failure.
+// done reports whether the validation can stop early. It stops when its work budget is used up. It also stops at the first violation,
+// except in CheckAll.
 func (t *visit) done() bool { return t.exhausted() || t.failed() && t.v.kind != allKeys }
 
 func (t *visit) fail(rule, expected string) { t.failAt(t.v, rule, expected) }

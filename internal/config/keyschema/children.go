@@ -105,8 +105,8 @@ func (t *visit) checkSize() {
 	}
 }
 
-// possibleNames returns an upper bound for the number of properties of the map that is being checked. The bound includes properties whose
-// keys are not among the checked keys.
+// possibleNames returns an upper bound for the number of properties in the map that is being validated. Counting the keys is not
+// enough. The validator may see only some of the keys, and an empty nested map has no key at all.
 func (t *visit) possibleNames() int {
 	count := len(t.v.children)
 	if t.v.kind == someKeys {

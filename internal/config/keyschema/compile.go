@@ -8,12 +8,13 @@ import (
 	"strings"
 )
 
-// compiler converts a document to nodes. It keeps the first error.
+// compiler converts a JSON Schema document to one [node] per subschema. It remembers only the first error.
 type compiler struct {
 	budget
 	err    error
 	schema *Schema
-	// idKeyword is "id" in draft 4, otherwise "$id". Up to draft 7, refOnly is true: "$ref" disables the keywords beside it.
+	// These fields depend on the JSON Schema version. idKeyword is "id" in draft 4, and "$id" in later drafts. refOnly is true up to
+	// draft 7, where an object with "$ref" ignores its other keywords.
 	idKeyword string
 	refOnly   bool
 

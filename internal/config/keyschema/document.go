@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// RuleName is a value of [Violation.Rule]. It means that the members would split the key into a different path of names than the key has in
-// its file.
+// RuleName is the [Violation.Rule] for an ambiguous key. For example, a file has one property "a/b", but the server would read this key
+// as the property "b" inside "a".
 const RuleName = "name"
 
 // Type is the type of a value in its file.
@@ -24,15 +24,16 @@ const (
 	Literal // a number or a boolean
 )
 
-// Key is a key to check, together with the details that are known only from its configuration file, such as its path and type.
+// Key is a key and its value, to be checked against a schema. If the key comes from a configuration file, Key also has the value's type
+// and position there.
 type Key struct {
 	Name  string
 	Value []byte
 	Type  Type
 	// Expires is true for a stored key with a lease or TTL.
 	Expires bool
-	// Path contains the names from the top of the file to the value, or is nil. Path and Name end at the same value, but the
-	// top of the file can be above or below the prefix of the schema.
+	// Path is the position of the value in its configuration file, such as ["db", "port"], or nil. Path is relative to the root of the
+	// file, but [Key.Name] is relative to the schema's prefix. The two can therefore differ in depth.
 	Path []string
 }
 
@@ -40,19 +41,20 @@ type Key struct {
 type Document struct {
 	Keys      map[string]Key // by name
 	EmptyMaps []Key
-	// Complete is true if EmptyMaps contains all empty maps. It is false if some keys come from the store, because stored keys
-	// do not show the empty maps of the file that created them.
+	// Complete is true if EmptyMaps lists all empty maps of the document. It is false if some keys were read from the store, because
+	// the store does not keep empty maps.
 	Complete bool
 }
 
-// CheckKey is like CheckPut, but also uses the path and the type in the file.
+// CheckKey is like CheckPut, for a key from a configuration file. The check also uses what that file tells about the key: k.Path and
+// k.Type.
 func (s *Schema) CheckKey(k Key) *Violation {
 	_, _, violation := s.newChecker(maxKeySteps).resolve(k)
 	return violation
 }
 
-// CheckAll checks all keys together. It assigns one path and one type to each key, and checks the resulting document. The violations are
-// sorted.
+// CheckAll builds one JSON document from all keys, and validates it against the schema. Each key gets exactly one position and one type
+// in the document. The returned violations are sorted.
 func (s *Schema) CheckAll(d Document) []Violation {
 	all := s.newChecker(maxAllSteps + stepsPerKey*(len(d.Keys)+len(d.EmptyMaps)))
 	root, out := all.assemble(d)
@@ -103,8 +105,8 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	return root, out
 }
 
-// resolve returns the path of a key in the document, or nil if the schema allows no path for it. It also returns either the value of the
-// key or a violation.
+// resolve finds the place of the key k in the nested configuration that the schema describes. It returns the path to that place, or nil
+// if the schema allows none. It also returns the parsed value or, for an invalid key, the schema violation.
 func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	member := c.schema.newChecker(maxSteps)
 	member.selectors = c.selectors
@@ -135,9 +137,11 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath returns the path of names that the key has in its configuration file, relative to the prefix of the schema. The parameter
-// located is the path into which a member would split the key. If the file describes only a nested map of the schema, realPath takes the
-// names that lead to this map from that parameter.
+// realPath splits the key into property names, such as ["db", "port"], following the nesting in its configuration file. The result
+// starts below the schema's prefix.
+//
+// The file may lack the outer levels of this path. They are then taken from the argument, a path for the same key that was derived from
+// the schema.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -165,17 +169,17 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules compares two ways to split a key into names. The first parameter is the split that a member would use, and the second is
-// the split in the configuration file. hasOtherRules finds the first name in which they differ, and reports whether the schema has rules
-// for the member's version of that name.
+// hasOtherRules reports whether the server would apply other schema rules to a key than the configuration file suggests. For example,
+// the file has the single name "a/b" (path), but the server reads it as "b" inside "a" (located). The result is then true if the schema
+// has rules for "a".
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)
 	return v.declared || v.hasMapRules
 }
 
-// read interprets the text of a key as each possible JSON type, and returns the first value that the schema allows at path. It tries the
-// type string last, unless the configuration file contains the value as a string.
+// read chooses a JSON type for the value of k. For example, the text 1 can be a number or a string. It returns the first interpretation
+// that the schema allows at path. String is tried last, unless the value was a string in the configuration file.
 func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	readings := c.readings(string(k.Value))
 	var lenient *value // the number that the text means without the strict rules
@@ -199,8 +203,8 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	}
 	binding, tried := k.Type == Literal || c.schema.strict && k.Type != Text, false
 	for v := range readings {
-		// If the schema allows the type of the value, the value must meet the rules for this type. It must not pass as a string
-		// instead.
+		// The value has a type that the schema allows, but violates another rule. Do not try it again as a string. Otherwise, a number
+		// above the maximum could be accepted as text.
 		if binding && tried && v.jsonType() == "string" {
 			break
 		}
@@ -238,8 +242,8 @@ func (v *value) hasValueAbove(path []string) bool {
 	return false
 }
 
-// insert adds the value of a key to the tree v. The caller must insert a key such as "a" before the keys below it, such as "a/b". If the
-// value of "a" is a JSON object, "a/b" is then added to that object. Otherwise "a/b" replaces the value of "a".
+// insert adds the value of a key to the tree v. Insert parents first: "a" before "a/b". If "a" holds a JSON object, "b" becomes a field
+// of that object. If "a" holds any other value, that value is discarded.
 func (v *value) insert(path []string, leaf *value) {
 	for _, name := range path {
 		if v.byName == nil {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// probe checks a configuration against the schema when only one of its values is known: v, at the given path. It returns nil if such a
-// configuration can be valid.
+// probe validates the single value v at the given path, and treats the rest of the configuration as unknown. It returns nil if a
+// configuration with this value can match the schema.
 func (c *checker) probe(path []string, v *value) *failure {
 	for _, name := range slices.Backward(path) {
 		c.spend(1 + len(name)/bytesPerStep)
@@ -29,8 +29,8 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// The method locate splits a key into property names. If the key has a mistyped name, the resulting path can end where the schema
-		// expects a map. In this case, keep the failure f that locate has returned, because f describes the true cause.
+		// Report the result of the value check instead of f, the error in the key's name. The exception is a value error "expected a
+		// map". A typo in the name can cause that error, so f is more helpful.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -51,7 +51,7 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	}
 	for v := range c.readings(text) {
 		if len(path) == 0 && c.schema.root.types == nil && c.schema.root.describesMap && v.jsonType() != "object" {
-			// Many schemas omit "type": "object" at the top level, so assume it.
+			// The top-level value must be a map. Many schemas describe a map but omit "type": "object", so enforce that type here.
 			best = &failure{v, "type", typeNames["object"], true}
 			continue
 		}
@@ -66,9 +66,10 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate splits a key into a path of property names, each of which can contain slashes. The path is nil if the schema allows no split. The
-// second result explains why the schema rejected the first split that was tried. locate ignores the value of the key. Otherwise an invalid
-// value for the property port of the map db could be accepted as an additional top-level property "db/port".
+// locate converts a key to a JSON path that the schema allows, or to nil. The key db/port can mean ["db", "port"] or ["db/port"]. The
+// second result explains the first rejected candidate, even if a later one is allowed.
+//
+// The key's value does not affect the choice. Otherwise, an invalid port could pass as an unrelated property "db/port".
 func (c *checker) locate(name string) ([]string, *failure) {
 	if name == "" {
 		return []string{}, nil
@@ -85,9 +86,11 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	return path, first
 }
 
-// locateBelow groups parts, the remaining slash-separated parts of a key, into property names below the path parent. confirmed is true if
-// it has found a name that the schema declares. The caller then tries no other split, so that a mistake further down is not accepted as a
-// part of a longer name.
+// locateBelow extends the property path parent with the remaining parts of a key. It tries several splits, because "a/b" can be one
+// property name or two.
+//
+// The last result tells the caller to try no further splits, for example because the schema declares one of the names. Further splits
+// could hide a typo by accepting it as part of a longer name.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -107,18 +110,20 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 	return nil, first, declared
 }
 
-// nameChoice is one way to take the next property name from the slash-separated parts of a key. The field path ends with this name, and
-// rest contains the parts that remain.
+// nameChoice is one way to split the next property name off a key. A name may contain slashes, so the key "a/b/c" can start with the
+// property "a" or "a/b". For the choice "a", path is [a] and rest is [b c].
 type nameChoice struct {
 	path, rest []string
 	failure    *failure
-	// isMap is true if the schema describes a map at path. locateBelow then does not try to join further parts of the key into a longer
-	// property name, because that would hide a mistake inside this map.
+	// isMap is true if the schema expects a map at this path. If the path is "a", the key "a/b" then means the property "b" of this
+	// map, unless the schema declares a property named "a/b". Trying such a name without a declaration could hide an error inside the
+	// map.
 	isMap bool
 }
 
-// nextNames returns the candidates for the next name, each of which joins some of the first parts with slashes. If the schema
-// declares any candidates, it returns only these, longest first. Otherwise it returns all candidates, shortest first.
+// nextNames lists the candidates for the next property name in a key. Names can contain slashes, so if the rest of the key is "a/b",
+// the candidates are "a" and "a/b". It returns the candidates that the schema declares, longest first. If there are none, it returns
+// all candidates, shortest first.
 func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared bool) {
 	var declared, others []nameChoice
 	for i := 1; i <= len(parts) && !c.exhausted(); i++ {
@@ -149,8 +154,8 @@ const maxEmptyLevels = 4
 
 func (c *checker) hidesEmptyMaps(v *value) bool { return c.assumeEmptyMaps && v.kind == allKeys }
 
-// mayContain reports whether the map v can have a property with this name in the original configuration file, even if no known key shows
-// it.
+// mayContain reports whether the map v may have a property with this name. A property can exist although no store key for it is known,
+// in two cases. Either v is only partly known, or the property is an empty map, for which no keys are stored.
 func (c *checker) mayContain(v *value, name string) bool {
 	c.spend(1 + len(name)/bytesPerStep)
 	if child := v.byName[name]; child != nil {

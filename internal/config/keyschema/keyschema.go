@@ -1,8 +1,8 @@
-// Package keyschema checks keys against a JSON Schema that describes the file from which "concord apply" creates them.
-// docs/reference/schemas.md has the rules.
+// Package keyschema validates keys against a JSON Schema. The schema describes the keys as one document, like the input file of
+// "concord apply"; see docs/reference/schemas.md.
 //
-// The library jsonschema-go compares values. This package follows references and subschemas itself, because the library can
-// neither count its steps nor check a document of which only one key is known.
+// The library jsonschema-go only checks single values. This package walks references and subschemas itself, because the library cannot
+// limit its work or check one key without the rest of the document.
 package keyschema
 
 import (
@@ -28,11 +28,13 @@ const (
 // RuleLimit is a value of [Violation.Rule]. It means that the check would be too expensive.
 const RuleLimit = "limit"
 
-// Schema is a compiled schema. It is safe for concurrent use. Names are relative to the prefix, such as "db/port".
+// Schema is a compiled JSON Schema for the keys under a prefix. Its methods use key names without that prefix, such as "db/port" for
+// "app/db/port". It is safe for concurrent use.
 type Schema struct {
 	root   *node
 	strict bool
-	// selectors contains the property names whose subschema has "const" or "enum". Such a property can select an alternative.
+	// selectors contains the names of the properties that have "const" or "enum". The value of such a property can decide which
+	// alternative of a keyword like "oneOf" applies.
 	selectors map[string]bool
 	// slashNames is true if the schema declares a name with a slash.
 	slashNames bool
@@ -43,10 +45,10 @@ type Schema struct {
 
 // Violation describes why the schema rejects a key.
 type Violation struct {
-	// Name is the key that violates the rule. If the rule relates several keys, Name is the map that contains them, or "" for the top
-	// level.
+	// Name is the key that violates the rule. If the rule involves several keys, Name is their parent, such as "db" for "db/host" and
+	// "db/port". The top level is "".
 	Name string
-	// Rule is a keyword such as "maximum", [RuleLimit] or [RuleName].
+	// Rule names the violated rule. It is a JSON Schema keyword such as "maximum", or one of the constants [RuleLimit] and [RuleName].
 	Rule string
 	// Expected is the text that follows the word "expected" in a message, such as "at most 65535". It can contain a path inside
 	// a JSON value, but never the value of a key.
@@ -71,7 +73,8 @@ func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices
 func (s *Schema) CheckDelete(name string) *Violation {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)
-	// Allow the deletion of a key that the schema forbids, or that is too expensive to check. Otherwise such a key could not be deleted.
+	// Allow the deletion if the key is optional, if the schema forbids the key, or if the check is too expensive. In the last two
+	// cases, a refusal would make the key impossible to delete.
 	if len(path) == 0 || c.probe(path, &value{kind: absent}) == nil || c.exhausted() {
 		return nil
 	}
@@ -91,7 +94,8 @@ func (s *Schema) OptionalMap(name string) string {
 	return ""
 }
 
-// Relations returns the sorted keywords of this schema that relate several keys. Only CheckAll checks them completely.
+// Relations returns the keywords in this schema that involve several keys at once, such as "oneOf" or "minProperties". The list is
+// sorted. Only CheckAll checks these keywords completely.
 func (s *Schema) Relations() []string {
 	found, seen := map[string]bool{}, map[*node]bool{}
 	for queue := []*node{s.root}; len(queue) > 0; queue = queue[1:] {

@@ -7,7 +7,7 @@ import (
 
 const unlimited = math.MaxInt32
 
-// node is a compiled subschema. Most fields have the name of their keyword.
+// node is a compiled part of a JSON Schema. Most fields are named after the JSON Schema keyword that they implement.
 type node struct {
 	// forbiddenBy is set if this subschema is the literal false, which rejects all values. It names the keyword that contains the
 	// subschema.
@@ -19,7 +19,8 @@ type node struct {
 	allOf, anyOf, oneOf             []*node // allOf includes the targets of references
 	not, condition, then, otherwise *node
 
-	// describesMap is true if this node, or one of the subschemas that the method inPlace returns, has a keyword that applies to maps.
+	// describesMap is true if this schema has a keyword for maps, such as "properties". Subschemas for the same value, as in "allOf",
+	// count too.
 	describesMap                                               bool
 	properties                                                 map[string]*node
 	names, required                                            []string // names contains the keys of the map properties, in a fixed order

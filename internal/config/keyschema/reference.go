@@ -67,8 +67,8 @@ func (c *compiler) identify(id *value, base *url.URL) *url.URL {
 	return resource
 }
 
-// link resolves all references. It rejects a cycle of references that applies to the same value, without descending into a property or an
-// item.
+// link resolves all references of the schema. It rejects a cycle that would validate the same value forever. A cycle is allowed if it
+// descends into a property or a list item.
 func (c *compiler) link() {
 	for i := 0; i < len(c.references) && !c.stopped(); i++ { // a target can add references
 		c.resolve(c.references[i])
@@ -120,8 +120,8 @@ func follow(v *value, pointer string) *value {
 	return v
 }
 
-// finish sets n.describesMap if a subschema that applies to the same value describes a map. It returns false if these
-// subschemas form a cycle.
+// finish recursively visits the subschemas that apply to the same JSON value as the schema n. It sets n.describesMap if one of them
+// describes a JSON object. It returns false if they form a cycle or are nested too deeply.
 func (c *compiler) finish(n *node, finished map[*node]bool, nesting int) bool {
 	if done, started := finished[n]; started {
 		return done

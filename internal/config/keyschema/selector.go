@@ -12,8 +12,8 @@ import (
 // The functions in this file use selectors only to choose the types of keys for a strict schema. The whole document is checked
 // afterwards.
 
-// selectorsOf returns the selector keys of each map in d, indexed by the key prefix of the map. A selector key, such as "kind", can select
-// an alternative of the schema: its value is text, and the schema has "const" or "enum" for its name.
+// selectorsOf returns the keys in d that choose between alternatives of the schema, such as "db/kind". It groups them by parent prefix,
+// here "db/". A key qualifies if its value is plain text, and the schema restricts a property of that name with "const" or "enum".
 func (c *checker) selectorsOf(d Document) map[string]*value {
 	selectors := map[string]*value{}
 	if !c.schema.strict {
@@ -32,8 +32,8 @@ func (c *checker) selectorsOf(d Document) map[string]*value {
 	return selectors
 }
 
-// selector returns those keys of the checked map whose values can select an alternative of the schema, for example a key "kind" under
-// "oneOf". It returns nil if there are none.
+// selector returns the keys of the current map that decide which branch of the schema applies, or nil. For example, a key "kind" can
+// choose between the branches of "oneOf".
 func (t *visit) selector() *value {
 	if len(t.selectors) == 0 || t.v.kind != someKeys || t.v.selects {
 		return nil
@@ -41,8 +41,8 @@ func (t *visit) selector() *value {
 	return t.selectors[strings.Join(append(t.v.path(), ""), "/")]
 }
 
-// selected returns the alternatives of the schema, such as those of "oneOf", that fit the selector keys of the checked map (for example
-// "kind"; see [checker.selectorsOf]). If none fits, it returns all alternatives.
+// selected narrows the alternatives of a keyword such as "oneOf". For example, if the checked map has kind=a, it drops an alternative
+// that requires kind=b; see [checker.selectorsOf]. If none would remain, it returns them all.
 func (t *visit) selected(all []*node) []*node {
 	known := t.selector()
 	if known == nil {

@@ -28,22 +28,23 @@ type value struct {
 	// asNumber is the text of the key parsed as a number, or nil if the text is not a number.
 	asNumber *value
 	kind     kind
-	// notInteger is set for a number such as 1e3 or 1.0 in a strict schema, because programs do not parse it as an integer.
+	// notInteger keeps a number such as 1e3 or 1.0 from matching the type "integer". It is set if the schema is strict, because
+	// applications cannot parse such text as an integer.
 	notInteger bool
-	// selects is true for a map that [checker.selectorsOf] has created. Such a map contains only the keys, such as "kind", whose values can
-	// select an alternative of a keyword like "oneOf".
+	// selects is true if this map is used only to choose a branch of the schema, as in "oneOf". Such a map contains only the properties
+	// that determine the branch, such as "kind"; see [checker.selectorsOf].
 	selects bool
-	// declared is set when a check finds the name of this value in the keyword "properties" or "required".
+	// declared is set once validation finds that the schema lists this value's name under "properties" or "required".
 	declared bool
-	// describedAsMap is set when this value is checked against a subschema that has the type "object", or a keyword for maps such as
-	// "properties". hasMapRules is set only if the subschema has such a keyword.
+	// These flags record what the schema expects of this value. hasMapRules means that it has keywords for maps, such as "properties".
+	// describedAsMap means that it has such keywords or the type "object".
 	describedAsMap, hasMapRules bool
 	name                        string
 	parent                      *value
 	children                    []*value
 	byName                      map[string]*value
-	// data is the value in the form that the JSON Schema library expects, if the value is known. cost is the number of steps that reading
-	// it charges to the budget of the check.
+	// The field "data" is the value in the format of the JSON Schema library, if the value is known. The field "cost" is the number of
+	// steps that reading the value takes; each validation has a step limit.
 	data any
 	cost int
 }
@@ -71,8 +72,8 @@ func (v *value) path() (names []string) {
 	return names
 }
 
-// key returns the value of the key that contains v. If v is nested in the JSON value of a key, this is the whole JSON value.
-// Otherwise it is v itself.
+// key returns the complete value of the store key to which v belongs. For example, if a key stores {"a": 1} and v is the number 1, the
+// result is the whole object.
 func (v *value) key() *value {
 	for v.parent != nil && v.parent.kind == exact {
 		v = v.parent
@@ -105,8 +106,7 @@ func (v *value) jsonType() string {
 	return "object"
 }
 
-// readings yields each value that the text of a key can stand for in the original file. For example, the text 1 can be a string or a
-// number.
+// readings yields the possible typed values of a stored text. For example, the text 1 can be the string "1" or the number 1.
 func (b *budget) readings(text string) iter.Seq[*value] {
 	return func(yield func(*value) bool) {
 		plain := scalar(text)
@@ -130,7 +130,8 @@ func (b *budget) readings(text string) iter.Seq[*value] {
 	}
 }
 
-// literals returns the meanings of a text without quotes in YAML, JSON and TOML, except strings.
+// literals parses an unquoted YAML, JSON or TOML value as null, a boolean or a number. There can be several results: 0644 can be
+// decimal or octal.
 func literals(text string) (out []any) {
 	switch text {
 	case "", "null":
@@ -147,7 +148,7 @@ func literals(text string) (out []any) {
 	if n, ok := decimal(text); ok {
 		out = append(out, n)
 	}
-	// 0644 is decimal in YAML 1.2 and octal in YAML 1.1.
+	// Also try the base that the number's prefix indicates. For example, 0644 is decimal in YAML 1.2, but octal in YAML 1.1.
 	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
 		out = append(out, n)
 	} else if n, err := strconv.ParseUint(text, 0, 64); err == nil {

@@ -1,5 +1,5 @@
-// Package lastgood keeps the last keys that a program has accepted in a file, so that the program can start while the cluster is
-// unavailable or has invalid values.
+// Package lastgood saves an application's last valid configuration in a file. With this file, the application can start even if the
+// cluster is unavailable or holds invalid values.
 package lastgood
 
 import (
@@ -35,10 +35,10 @@ type Options struct {
 	// Subject is a text that describes the cached keys, for example by their prefixes. The cache does not use a file that was saved with a
 	// different Subject.
 	Subject string
-	// Cluster is the ID of the store's cluster if it is known without a request. Otherwise, the endpoints identify the cluster.
+	// Cluster is the cluster ID, if the caller already knows it. If it is 0, the cache identifies the cluster by its endpoints.
 	Cluster kv.ClusterID
-	// Wait is the timeout that [Cache.Limit] sets for the first read of the cluster. 0 sets no timeout, for a store whose requests have
-	// their own.
+	// Wait is the timeout for the first read from the cluster; see [Cache.Limit]. 0 means none, which suits a store that has its own
+	// timeouts.
 	Wait time.Duration
 	// Report receives messages for the operator, but not the same message twice in a row.
 	Report func(message string)
@@ -69,8 +69,8 @@ func Open(s kv.KV, o Options) (*Cache, error) {
 	return &Cache{options: o, store: s}, nil
 }
 
-// Limit returns the context for the first read of the cluster. The context has a time limit only if the cache file contains
-// values that the program could use instead.
+// Limit returns the context for the application's first read from the cluster. If the cache file has usable values, the context times
+// out after Options.Wait, if set. The application can then start with the cached values.
 func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	if c != nil && c.options.Wait > 0 {
 		if saved, err := readFile(c.options.Path); err == nil && c.mismatch(saved, 0) == nil {
@@ -80,8 +80,8 @@ func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 	return ctx, func() {}
 }
 
-// Save stores keys from the cluster that the program has accepted. It reports a failure, and repeats the write in the background until the
-// next Save or [Cache.Close]. It does not overwrite newer values that another process has saved.
+// Save writes a configuration that the application has accepted to the cache file. It does not overwrite newer values from another
+// process. If the write fails, Save reports the error and retries in the background, until the next Save or [Cache.Close].
 func (c *Cache) Save(s *keymirror.Snapshot) {
 	if c == nil {
 		return
@@ -172,9 +172,11 @@ func sameReads(a, b []keymirror.Read) bool {
 	return maps.Equal(set(a), set(b))
 }
 
-// Fallback tries the saved keys after the start of a program has failed with the error cause. It passes these keys to the
-// function use, which must check them like keys from the cluster. Fallback returns nil if use succeeds. Otherwise it returns
-// cause, or the error with which the cluster has denied access.
+// Fallback passes the cached configuration to use(), after an application has failed to start with the error "cause". use() must
+// validate it like a configuration from the cluster.
+//
+// Fallback returns nil if use() succeeds. If the cluster has denied access to the configuration, Fallback returns the access error.
+// Otherwise it returns "cause".
 func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
 	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
 		return cause
@@ -204,8 +206,11 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	return nil
 }
 
-// load returns the content of the cache file if the program may use it. If the cluster is available, load repeats the saved reads to check
-// that they are still permitted. This is necessary because the program may have failed before it made all of these reads itself.
+// load returns the content of the cache file. It fails if the file is for other keys or another cluster, or if the application may no
+// longer read the keys.
+//
+// If the cluster is available, load tests the permission by repeating all cached reads. The application's own attempt is not enough,
+// because it may have failed before it read every key.
 func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	available := !retry.Temporary(cause)
 	c.mu.Lock()
@@ -252,7 +257,8 @@ func (c *Cache) endpoints() []string {
 	return nil
 }
 
-// report sends a message to the operator. The arguments for format are the path of the cache file, followed by args. The caller holds mu.
+// report sends a formatted message to the operator, unless it equals the previous message. The path of the cache file is inserted as
+// the first format argument. The caller holds mu.
 func (c *Cache) report(format string, args ...any) {
 	if message := fmt.Sprintf(format, append([]any{c.options.Path}, args...)...); message != c.reported {
 		c.reported = message

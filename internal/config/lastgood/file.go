@@ -25,7 +25,7 @@ type content struct {
 	Endpoints []string
 	// Credential identifies the credential that has read the keys. It is empty if that is unknown.
 	Credential string `json:",omitempty"`
-	// Erased is true after the cluster has denied access. The other fields are then empty.
+	// Erased is true if the cached keys were deleted because the cluster has denied access to them. The other fields are then empty.
 	Erased bool
 }
 
@@ -56,7 +56,8 @@ func decode(data []byte) (*content, error) {
 	return c, nil
 }
 
-// locate is like [atomicfile.Output.Target], but fails unless the file is missing, has only zeros, or starts like a cache.
+// locate resolves symbolic links in the path of the cache file. It returns an error if some other kind of file exists at that path. A
+// file of only zeros counts as a cache file, because a power failure can cause this content.
 func locate(path string) (string, fs.FileInfo, error) {
 	target, info, err := atomicfile.Output{Path: path}.Target()
 	if err != nil || info == nil {
@@ -86,7 +87,8 @@ func readFile(path string) (*content, error) {
 	} else if info == nil || info.Size() == 0 {
 		return nil, errEmpty
 	}
-	// Reject a file that another user can write, because its values can set variables of the program, such as PATH.
+	// Reject a cache file that another user can write. That user could otherwise set environment variables, such as PATH, for the
+	// application that receives the cached values.
 	if user, _, ok := vfs.Owner(info); ok && (user != os.Geteuid() && user != 0 || info.Mode()&0o002 != 0) {
 		return nil, errors.New("the file belongs to another user, or all users can write it")
 	}

@@ -19,8 +19,8 @@ type remote interface {
 	CredentialID() string
 }
 
-// unsavedDenial is a permission error for keys that are not in the cache. It is treated like an invalid configuration, so it
-// does not erase the cache.
+// unsavedDenial is a "permission denied" error for keys that the local configuration cache does not contain. It is handled like an
+// invalid configuration, and the cache is kept. The same error for a cached key would erase the cache.
 type unsavedDenial struct{ error }
 
 func (e unsavedDenial) Unwrap() error { return e.error }
@@ -30,7 +30,8 @@ func isDenial(err error) bool {
 	return denied && !errors.As(err, new(unsavedDenial))
 }
 
-// permitsSaved reports whether the cluster from which the keys were saved still permits the program to read all of them.
+// permitsSaved reports whether this client may still read all keys in the cache file. The answer must come from the same cluster as the
+// cached keys.
 func (c *Cache) permitsSaved() bool {
 	saved, err := readFile(c.options.Path)
 	if err != nil {
@@ -53,9 +54,10 @@ func (c *Cache) credential() string {
 	return ""
 }
 
-// Review must be called with the result of each read and watch of the keys. s is the snapshot of the read, or nil if there is none. Review
-// erases the cache if the original cluster now rejects the credential with which the saved keys were read. If a different cluster denies
-// access or has none of the keys, Review keeps the cache and returns an error with the code [kv.Unavailable].
+// Review erases the cache if the cluster that supplied the cached keys now rejects the credential with which they were read. Call it
+// after each read and watch, with the data read (or nil) and the error.
+//
+// If a different cluster denies access or has none of the keys, Review keeps the cache and returns a [kv.Unavailable] error.
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	if c != nil && s != nil {
 		c.mu.Lock()
@@ -89,7 +91,8 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	switch {
 	case errors.Is(err, errEmpty), errors.Is(err, errErased), errors.Is(err, errOtherFile):
 	case other, isRemote && cluster == 0:
-		// Keep the cache if the denial is from another or an unknown cluster. The next read tries again to identify the cluster.
+		// Keep the cache: this "access denied" comes from a different or unidentified cluster. The next read tries again to identify
+		// the cluster.
 	case err == nil && saved.Credential != "" && saved.Credential != c.savedWith && saved.Credential != c.credential():
 	default:
 		c.erase()
@@ -132,9 +135,8 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether keys have disappeared from the store since the cache was saved. The parameter empty contains reads that now
-// find no keys. The parameter saved contains the reads in the cache file. The result is true if a read in the first list found keys
-// according to the second list.
+// lacksSaved reports whether cached keys have disappeared from the cluster. The first argument lists the reads that now return no keys.
+// The result is true if the cache (the second argument) has keys for one of these reads.
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

@@ -1,5 +1,5 @@
-// Package reload contains the loop of the commands that keep a program or a file up to date with keys. The loop decides when to
-// read the keys and when new values count as good. It reports the accepted and rejected revisions to the cluster.
+// Package reload keeps a child process or a file up to date when its configuration keys change. Its [Loop] decides when to read the
+// keys, and when new values count as good. It reports the accepted and rejected revisions to the cluster.
 package reload
 
 import (
@@ -15,27 +15,27 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Result is the result of one attempt to pass the current keys to the program or to write them to the file.
+// Result is the outcome of one attempt to deliver the current configuration to a child process or a file.
 type Result struct {
 	// Keys is nil if they could not be read.
 	Keys *keymirror.Snapshot
 	// Overridden contains the keys whose values the program does not receive, because other keys take precedence.
 	Overridden []kv.KeyValue
-	// Reason says why Keys were rejected, without their values. It is empty if they were accepted.
+	// Reason says why the configuration was rejected, or is empty if it was accepted. It must not contain configuration values.
 	Reason string
 	// Problem is the message for the operator, or "".
 	Problem string
-	// Repeat makes the [Loop] try again after a pause, which grows with each repetition. If Repeat is false and Refresh is not 0, the Loop
-	// tries again after the duration Refresh.
+	// These fields schedule the next attempt to load the configuration. If Repeat is true, the [Loop] retries with a growing backoff.
+	// Otherwise, a non-zero Refresh is the time until the next attempt.
 	Repeat  bool
 	Refresh time.Duration
-	// New is true if the program receives values that differ from its previous ones. They count as good only after the program has run with
-	// them for the duration [Loop.Settle]. Restart is true if the program must be restarted to receive them.
+	// New is true if the application gets a changed configuration. The configuration counts as good only after the application has run
+	// with it for [Loop.Settle]. Restart is true if the change needs a restart of the application.
 	New, Restart bool
 }
 
-// Loop reads keys again after they change, and passes them to a program or writes them to a file. The fields Changed, Update and Print are
-// required. A Loop is not safe for concurrent use.
+// Loop reloads a configuration whenever its keys change, and passes it to an application or writes it to a file. The fields Changed,
+// Update and Print are required. A Loop is not safe for concurrent use.
 type Loop struct {
 	Changed <-chan struct{}
 	Update  func(context.Context) Result
@@ -44,18 +44,18 @@ type Loop struct {
 	// Quiet, MaxQuiet and Spread delay the next read after a change. The loop waits until no key has changed for Quiet, but at most for
 	// MaxQuiet. It then waits for a further random time of up to Spread.
 	Quiet, MaxQuiet, Spread time.Duration
-	// Settle is the trial period for new values: how long the program must run with them before the loop calls the function Ready. If Ready
-	// succeeds, the values count as good, and the loop passes them to the function Good. Good receives nil if no new values were on trial.
+	// Settle is the trial period: how long the application must run with a new configuration. Afterwards, the loop calls Ready() and,
+	// if that succeeds, Good(). Good receives the new configuration, or nil if there is no new one.
 	Settle time.Duration
 	Ready  func(context.Context) error
 	Good   func(*keymirror.Snapshot)
-	// OneAtATime delays each change until the program has run with its current values for the trial period in the field Settle. The values
-	// before a change have then always passed their trial.
+	// OneAtATime delays a new configuration until the application has run with the current one for the duration [Loop.Settle]. A new
+	// configuration thus always replaces one that is known to work.
 	OneAtATime bool
 	Reporter   *report.Reporter
 
-	// attemptAt is the time of the next attempt to deliver the keys. changedAt is the time of the first change that the loop has not read
-	// yet. settledAt is the end of the trial period [Loop.Settle] for new values. Each is zero if it does not apply.
+	// attemptAt is the time of the next attempt to apply the configuration. changedAt is the time of the oldest key change that was not
+	// read yet. settledAt is the end of the new configuration's trial period; see [Loop.Settle]. The zero time means "none".
 	attemptAt, changedAt, settledAt time.Time
 	pause                           time.Duration
 	problem                         string
@@ -69,8 +69,8 @@ type Loop struct {
 	overridden, unprovenOverridden []string
 }
 
-// Run passes changed keys to the program until a change requires a restart of the program, or ctx ends. If [Loop.Ready] fails, Run returns
-// its error. Calling Run again continues the loop.
+// Run delivers configuration changes to the application. It returns nil if a change requires a restart of the application, or if ctx
+// ends. If [Loop.Ready] fails, Run returns that error. Call Run again to continue.
 func (l *Loop) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		attempt := at(l.attemptAt)
@@ -117,7 +117,8 @@ func (l *Loop) schedule(after time.Duration) {
 	l.attemptAt = time.Now().Add(after + rand.N(l.Spread+1))
 }
 
-// CheckReady calls [Loop.Ready], if it is set. Unless Ready fails, the program's current values then count as good.
+// CheckReady calls [Loop.Ready], if it is set, to test the application. Unless the test fails, it marks the current configuration as
+// good.
 func (l *Loop) CheckReady(ctx context.Context) (err error) {
 	if l.Ready != nil {
 		err = l.Ready(ctx)
@@ -130,13 +131,14 @@ func (l *Loop) CheckReady(ctx context.Context) (err error) {
 	return err
 }
 
-// Record processes the result of an attempt to deliver the keys. The caller makes the first attempt itself, and passes its result to
-// Record.
+// Record processes the result of an attempt to deliver the configuration to the application, and schedules any retry. [Loop.Run] calls
+// it for its own attempts. The caller makes the first attempt, and must call Record for it.
 func (l *Loop) Record(r Result) {
 	if r.Keys != nil {
 		l.noteCluster(r.Keys)
 	}
-	// If the keys were only read again and have not changed, keep the revision that is reported to the cluster.
+	// l.revision is reported to the cluster as the revision that the application has accepted or rejected. Leave it unchanged if the
+	// same values were merely read again.
 	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) {
 		denied := deniedState(r.Keys)
 		if r.Reason == "" || denied == 0 || denied != l.denied {
@@ -165,8 +167,8 @@ func (l *Loop) Record(r Result) {
 	if r.Reason == "" {
 		l.accepted = reads
 	} else {
-		// A template stops reading keys at its first error. So also report to the cluster the keys that the last successful attempt has
-		// read.
+		// This attempt has failed, so it may not have read all keys that it needs. A template, for example, stops at its first error.
+		// So also report the keys of the last successful attempt.
 		reads = slices.Concat(reads, l.accepted)
 	}
 	l.prefixes, l.keys = spansOf(reads)
@@ -189,8 +191,8 @@ func (l *Loop) Record(r Result) {
 	}
 }
 
-// noteCluster resets the reported revisions if the cluster was restored or created again. In the new cluster, the old revisions
-// would claim that the program has accepted values with which it has never run.
+// noteCluster checks whether the cluster was restored or recreated. If so, it forgets which configuration revision the application
+// uses. In the new cluster, the same revision number stands for other values.
 func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	replaced := s.ClusterID() != l.cluster || s.Revision() < l.revision
 	l.cluster = s.ClusterID()
@@ -200,9 +202,8 @@ func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	}
 }
 
-// deniedState returns a checksum of the keys in s if the store has refused one of the reads of s for lack of permission. Otherwise it
-// returns 0. The loop retries such a read even if no key has changed. [Loop.Record] uses the checksum to recognize that a retry has found
-// the same keys.
+// deniedState lets [Loop.Record] detect that a retry after "permission denied" has read the same data as before. It returns a checksum
+// of the key revisions in s, or 0 if no read was denied.
 func deniedState(s *keymirror.Snapshot) kv.Revision {
 	reads, sum := s.Record().Reads, kv.Revision(1)
 	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {
@@ -227,8 +228,8 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// AlsoReads adds the keys in s to the list of keys that the program is reported to read. They stay in the list until the program accepts
-// the next change.
+// AlsoReads adds the keys in s to the list of keys that the application uses, and reports this list to the cluster. They stay in the
+// list until the application accepts its next configuration.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.prefixes, l.keys = spansOf(l.accepted)
@@ -244,7 +245,7 @@ func (l *Loop) describeReads(state *kv.ConfigReader) {
 // values count as good.
 func (l *Loop) Started() { l.settledAt = time.Now().Add(l.Settle) }
 
-// Settling reports whether the program is still in the trial period [Loop.Settle], after which its configuration values count as good.
+// Settling reports whether the application's new configuration is still in its trial period; see [Loop.Settle].
 func (l *Loop) Settling() bool { return !l.settledAt.IsZero() }
 
 // Prove declares the values of the program as good.
@@ -262,7 +263,8 @@ func (l *Loop) Prove() {
 	l.unproven, l.settledAt = nil, time.Time{}
 }
 
-// Reject marks the program's new values as bad, while they are not yet known to be good. reason must not contain the values.
+// Reject reports to the cluster that the application has failed with its new configuration. It reports nothing if that configuration
+// was already confirmed as good. The reason must not contain configuration values.
 func (l *Loop) Reject(reason string) {
 	if l.unproven != nil {
 		l.Reporter.Update(func(state *kv.ConfigReader) { state.Rejected, state.Reason = int64(l.revision), reason })

@@ -63,8 +63,8 @@ func countItems(decide func(found, all int) bool) func(items, list any) (bool, e
 	}
 }
 
-// mergeMaps returns a function that adds the names of other to base. The function modifies base in place, because templates written for
-// consul-template merge several maps in a loop and ignore the result.
+// mergeMaps returns a template function that merges its second map into its first. The first map is modified in place. Templates
+// written for consul-template rely on this: they merge in a loop and ignore the result.
 func mergeMaps(override bool) func(base, other map[string]any) (map[string]any, error) {
 	return func(base, other map[string]any) (map[string]any, error) {
 		if base == nil {
@@ -77,8 +77,8 @@ func mergeMaps(override bool) func(base, other map[string]any) (map[string]any, 
 	}
 }
 
-// merge copies the entries of the second map into the first map, recursively. If the parameter override is false, an existing value is
-// replaced only if a template's 'if' treats it as false, as it does for "" and 0.
+// merge recursively copies the entries of the second map into the first. If override is false, it replaces only values that Go
+// templates treat as empty, such as "" and 0.
 func merge(base, other reflect.Value, override bool, depth int) error {
 	if depth > maxDepth {
 		return errDeep
@@ -139,7 +139,7 @@ func (s scratch) MapSet(name, element string, value any) (string, error) {
 	return s.setElement(scratch.Set, name, element, value)
 }
 
-// MapSetX sets an element of the map that the template variable name contains, unless this element already exists.
+// MapSetX sets s[name][element] = value, unless that element already exists. It creates the map s[name] if necessary.
 func (s scratch) MapSetX(name, element string, value any) (string, error) {
 	return s.setElement(scratch.SetX, name, element, value)
 }
@@ -154,7 +154,7 @@ func (s scratch) setElement(set func(scratch, string, any) string, name, element
 	return "", checkEncodable(reflect.ValueOf(value), 0, configfile.YAML) // the value can contain the map
 }
 
-// MapValues returns the elements of the map in a variable, sorted by their names.
+// MapValues returns the values of the map that the named template variable holds, in the order of their map keys.
 func (s scratch) MapValues(name string) (values []any) {
 	m, _ := s[name].(map[string]any)
 	for _, element := range sortedNames(m) {

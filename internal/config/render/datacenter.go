@@ -15,8 +15,11 @@ var (
 
 var errNoScopes = errors.New("a cluster has no namespaces, partitions or distances; remove the part that starts with ? or ~")
 
-// cutDatacenter removes the suffix @DATACENTER from an argument if it names this cluster. It returns an error if the argument
-// selects another datacenter or a scope. The functions for keys ignore this error if a key has exactly this name.
+// cutDatacenter removes the datacenter from a consul-template argument: "app/port@dc1" becomes "app/port". It fails for a datacenter
+// other than this cluster, and for options such as ?ns=.
+//
+// A real key can also contain "@" or "?". The template functions for keys therefore ignore the error if the unchanged argument names an
+// existing key.
 func (t *Template) cutDatacenter(argument string) (string, error) {
 	rest, match := argument, datacenterSuffix.FindStringSubmatch(argument)
 	switch i := strings.LastIndexByte(argument, '@'); {

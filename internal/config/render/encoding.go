@@ -62,7 +62,7 @@ func parser[T any](parse func(string) (T, error)) func(string) (T, error) {
 	}
 }
 
-// decimal is a number in JSON. Unlike a float64, it prints 1048576 without an exponent.
+// decimal is a JSON number that prints in JSON notation, such as 1048576. A plain float64 would print this number as 1.048576e+06.
 type decimal float64
 
 func (d decimal) String() string {
@@ -158,7 +158,8 @@ func (e *execution) parseYAML(text string) (value any, _ error) {
 	return value, err
 }
 
-// The plain scalars that YAML 1.1, which consul-template reads, treats as booleans (yaml.org/type/bool.html).
+// yamlTrue and yamlFalse match unquoted words that are booleans in YAML 1.1 (yaml.org/type/bool.html). consul-template uses that
+// version of YAML.
 var (
 	yamlTrue    = regexp.MustCompile(`^(y|Y|yes|Yes|YES|on|On|ON)$`)
 	yamlFalse   = regexp.MustCompile(`^(n|N|no|No|NO|off|Off|OFF)$`)
@@ -208,16 +209,15 @@ func toYAML(value any) (string, error) {
 	return strings.TrimSuffix(b.String(), "\n"), err
 }
 
-// quotedText is a text that YAML must contain in double quotes.
+// quotedText is a string that is always written in double quotes when it is encoded as YAML.
 type quotedText string
 
 func (t quotedText) MarshalYAML() (any, error) {
 	return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: string(t)}, nil
 }
 
-// quoteTexts returns a copy of value in which some texts have the type [quotedText], because the YAML encoder would otherwise write them in
-// a style that changes them. These are texts with several lines that start with white space, the texts << and =, and texts with characters
-// that only YAML 1.1 treats as line ends.
+// quoteTexts returns a copy of value in which some strings are marked as [quotedText]. Without quotes, YAML would change their meaning.
+// This affects "<<", "=", multi-line strings with leading white space, and strings with a Unicode line break such as U+2028.
 func quoteTexts(value any) any {
 	if p, ok := value.(*pair); ok && p != nil {
 		return struct {
@@ -261,7 +261,8 @@ const maxDepth = 10_000
 
 var errDeep = errors.New("the value contains itself, or has more than 10,000 levels")
 
-// checkEncodable returns an error if encoding v would never finish, or would change a text or a number in v.
+// checkEncodable returns an error if the format cannot represent a string or a number in v exactly. It also rejects very deep nesting,
+// because encoding a cyclic value would never finish.
 func checkEncodable(v reflect.Value, depth int, format configfile.Format) (err error) {
 	if depth > maxDepth {
 		return errDeep

@@ -18,8 +18,8 @@ const (
 
 // hostCache contains the addresses of host names.
 type hostCache struct {
-	// used contains the hosts that the current execution has looked up. earlier contains the hosts of the last successful
-	// execution and of the failed executions after it.
+	// The map used contains the hosts that the template has looked up in its current execution. The map earlier contains the hosts of
+	// previous executions, back to the last successful one.
 	used, earlier map[string]host
 	// resolve replaces the resolver of the system in tests.
 	resolve func(ctx context.Context, network, name string) ([]netip.Addr, error)
@@ -31,8 +31,8 @@ type host struct {
 	problem   string // why the host has no addresses
 }
 
-// begin starts an execution of the template. If the previous execution has failed, it may not have looked up all host names, so
-// begin also keeps the addresses from the executions before it.
+// begin prepares the DNS cache for a new execution of the template. It keeps only the hosts that the previous execution has looked up.
+// After a failed execution, it keeps all hosts, because that execution may have stopped early.
 func (c *hostCache) begin(afterFailure bool) {
 	if !afterFailure || c.earlier == nil {
 		c.earlier = map[string]host{}
@@ -41,8 +41,8 @@ func (c *hostCache) begin(afterFailure bool) {
 	c.used = map[string]host{}
 }
 
-// NextLookup returns the time until the oldest resolved address that the template last used expires. The result is at least a second, so
-// that one execution of the template resolves all names that expire in quick succession.
+// NextLookup returns the time until a host name in the template must be resolved again. The result is at least one second, so that
+// names that expire close together are resolved in one run.
 func (t *Template) NextLookup() time.Duration {
 	next := DNSInterval
 	for _, h := range t.hosts.used {

@@ -19,8 +19,8 @@ type pair struct {
 	consulPair               `yaml:",inline"`
 }
 
-// consulPair contains the fields of consul-template that have no equivalent in Concord. Encoders such as toJSON write these
-// fields. A template that reads one gets an error, because the methods of [pair] with the same names hide the fields.
+// consulPair contains the fields that a key has in consul-template, but not in Concord. They appear in the output of encoders such as
+// toJSON. A template cannot read them directly: [pair] hides them behind methods that return an error.
 type consulPair struct {
 	LockIndex, Flags uint64
 	Session          string

@@ -13,12 +13,12 @@ import (
 // constant matches a string literal in a template action, in the form in which the template parser prints the action.
 var constant = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|` + "`[^`]*`")
 
-// maxNamed limits how many string constants [Template.ReadNamed] reads, so that the report of the keys that a template uses stays below its
-// size limit.
+// maxNamed limits how many strings from a template [Template.ReadNamed] tries to read as keys. Each key that is read is reported to the
+// cluster, and that report has a size limit.
 const maxNamed = 100
 
-// ReadNamed reads each string constant of the template from s, both as a key and as a prefix. After a failed Render, this finds
-// the keys that the template would have read after the error.
+// ReadNamed guesses which keys the template needs, and reads them from s. It tries each string constant of the template as a key and as
+// a prefix. Use it after a failed Render, which has read only the keys before the error.
 func (t *Template) ReadNamed(ctx context.Context, s *keymirror.Snapshot) {
 	var names []string
 	for _, part := range t.parsed.Templates() {

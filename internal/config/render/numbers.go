@@ -30,7 +30,7 @@ type operator struct {
 	divides  bool
 }
 
-// apply returns an integer if both operands are integers, and otherwise a float64.
+// apply computes the arithmetic operation o. The result is an integer if both operands are integers, and otherwise a float64.
 func (o operator) apply(second, first any) (any, error) {
 	a, floatA, errA := operand(first)
 	b, floatB, errB := operand(second)
@@ -91,7 +91,7 @@ func operand(value any) (*big.Int, float64, error) {
 	return nil, 0, fmt.Errorf("an argument of the type %T is not a number; convert a text with parseInt or parseFloat", value)
 }
 
-// loop returns the integers from the first bound, or from 0, to the last bound, which is not included.
+// loop returns a range of integers without its upper bound. For example, loop(3) returns 0, 1, 2, and loop(2, 5) returns 2, 3, 4.
 func loop(bounds ...any) ([]int64, error) {
 	if len(bounds) == 1 {
 		bounds = []any{0, bounds[0]}

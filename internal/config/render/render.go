@@ -37,9 +37,10 @@ var (
 
 // Template is a parsed template. It is not safe for concurrent use.
 type Template struct {
-	// Datacenter is the name that selects this cluster in an argument such as "app/port@dc1". It can be empty.
+	// Datacenter is this cluster's name in templates, or empty. If it is "dc1", a template may write "app/port@dc1" for the key
+	// "app/port".
 	Datacenter string
-	// ChangedLineEnds is true if all lines of the file end with CRLF or CR, and those of the output end with LF.
+	// ChangedLineEnds is true if the line ends are converted: the template file uses only CRLF or CR, but the output uses LF.
 	ChangedLineEnds bool
 
 	parsed   *template.Template
@@ -48,7 +49,7 @@ type Template struct {
 	failed   bool // true if the last call of Render has failed
 	warnings []string
 
-	// The last output, and the time for which it was rendered.
+	// These fields keep the template's previous output, and the time that the template function "timestamp" has used for it.
 	last []byte
 	now  time.Time
 }
@@ -62,8 +63,8 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	// If the file mixes CRLF and LF, keep its line ends unchanged. An editor gives all lines the same end, so mixed ends are
-	// intended, for example in the header of an HTTP response.
+	// If the file mixes CRLF and LF, keep its line endings. Editors use one kind throughout, so a mix is intentional, as in a template
+	// with HTTP headers.
 	saved := textfile.DecodeCharacters(data)
 	if crlf := strings.Count(saved, "\r\n"); crlf > 0 && crlf < strings.Count(saved, "\n") {
 		text = saved
@@ -78,8 +79,8 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	}, nil
 }
 
-// Render returns the output for the keys of s. The result of the template function timestamp changes only if the rest of the output has
-// changed, so that the time alone causes no reload.
+// Render executes the template with the keys in s. The template function "timestamp" keeps its previous result until some other part of
+// the output changes. A new time alone thus never makes the application reload the output.
 func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, error) {
 	if t.now.IsZero() {
 		t.now = time.Now()

@@ -13,10 +13,10 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// instance is an element of the result of the function service.
+// instance is a service instance, as the template function "service" returns it.
 type instance struct {
-	// Concord has no equivalent of Consul's nodes. Node is therefore the instance ID, reduced to the characters that proxies accept in the
-	// name of a server.
+	// Node exists for compatibility with Consul; Concord has no such nodes. It contains the ID of the service instance, limited to the
+	// characters that proxies accept in a server name.
 	Node, NodeID, NodeAddress string
 	ServiceMeta               map[string]string
 	Address                   string
@@ -30,7 +30,8 @@ type instance struct {
 	consulInstance `yaml:",inline"`
 }
 
-// consulInstance contains the fields of a consul-template service instance that have no equivalent in Concord; see [consulPair].
+// consulInstance exists for compatibility with consul-template. It contains the fields of a service instance that Consul has and
+// Concord lacks; see [consulPair].
 type consulInstance struct {
 	NodeTaggedAddresses, NodeMeta, ServiceTaggedAddresses map[string]string
 	Checks                                                []struct{}
@@ -54,7 +55,7 @@ func (*instance) Checks() (any, error) {
 	return nil, errors.New("a template cannot read the check of an instance; use Status")
 }
 
-// summary is an element of the result of the function services.
+// summary describes one service in the list that the template function "services" returns.
 type summary struct {
 	Name string
 	Tags tags
@@ -63,7 +64,7 @@ type summary struct {
 // tags is sorted.
 type tags []string
 
-// Contains is the method that old templates use instead of the function contains.
+// Contains reports whether t includes tag. It exists for old templates; newer ones use the template function "contains".
 func (t tags) Contains(tag string) bool { return slices.Contains(t, tag) }
 
 func sortedTags(all []string) tags {
@@ -81,7 +82,7 @@ var (
 	notInGroupName  = regexp.MustCompile(`[^\w-]`)
 )
 
-// query is the argument of the function service: [TAG.]NAME[@DATACENTER][|STATE,STATE].
+// query is the parsed argument of the template function "service". The syntax is [TAG.]NAME[@DATACENTER][|STATE,STATE].
 type query struct {
 	name    string
 	written string // the name as written in the template, not converted to lower case
@@ -99,7 +100,8 @@ func (t *Template) parseQuery(text string) (q query, err error) {
 	}
 	if dot := strings.LastIndexByte(text, '.'); dot >= 0 {
 		tag := text[:dot]
-		// Reject a tag that no instance would match, such as the tag "web@eu" in "web@eu.west".
+		// The text before the last dot is a tag that filters the service instances. Reject a malformed tag, such as "web@eu", because
+		// it would silently match no instance.
 		if tag == "" || tag != strings.TrimSpace(tag) || strings.Contains(tag, "@") {
 			return q, fmt.Errorf("invalid tag %q: must not be empty, contain @, or start or end with white space", tag)
 		}
@@ -159,7 +161,8 @@ func statusOf(in *service.Instance, healthy bool) string {
 	return critical
 }
 
-// nodeNames maps the ID of each instance to a unique node name. If the ID is already a valid name, it is used unchanged.
+// nodeNames maps each instance ID to a unique name that proxies accept as a server name. Invalid characters become "_". Valid IDs stay
+// unchanged.
 func nodeNames(instances []service.Instance) map[string]string {
 	names, taken, suffix := map[string]string{}, map[string]bool{}, map[string]int{}
 	for i := range instances {
@@ -187,7 +190,7 @@ func newInstance(in *service.Instance, node, status string) *instance {
 	return out
 }
 
-// readServices adds the services with a prefix to e.services, and returns their sorted names.
+// readServices loads the services that are stored under a key prefix into e.services. It returns their names, sorted.
 func (e *execution) readServices(prefix string) ([]string, error) {
 	keys, err := e.snapshot.Prefix(e.ctx, prefix)
 	var c service.Catalog
@@ -248,8 +251,8 @@ func byPort(instances []*instance) map[int][]any {
 	return groups
 }
 
-// byMeta groups instances by the metadata with the given names. A name of the form NAME|int selects a numeric value, which is padded to
-// five digits.
+// byMeta groups service instances by the values of some metadata fields. The first argument lists these fields, as in "zone,rack|int".
+// The suffix "|int" marks a number, which is padded to five digits in the group's name.
 func byMeta(names string, instances []*instance) (map[string][]*instance, error) {
 	groups := map[string][]*instance{}
 	for _, in := range instances {

@@ -18,7 +18,8 @@ import (
 	"golang.org/x/text/language"
 )
 
-// textFunctions have the text as their last argument, so that it can come from a pipeline.
+// textFunctions returns the template functions for strings. They take the string as their last argument, so that they work in a
+// pipeline such as {{ .Name | trimPrefix "a" }}.
 func textFunctions() template.FuncMap {
 	return template.FuncMap{
 		"env": os.Getenv, "mustEnv": mustEnv, "envOrDefault": envOrDefault,
@@ -42,7 +43,7 @@ func textFunctions() template.FuncMap {
 	}
 }
 
-// hostPort accepts the port as a number of any type, or as the value of a key.
+// hostPort joins a host and a port to host:port. The port can be a number of any type, or a string.
 func hostPort(host string, port any) (string, error) {
 	n, err := strconv.ParseUint(strings.TrimSpace(fmt.Sprint(port)), 10, 16)
 	if err != nil {

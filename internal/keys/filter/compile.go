@@ -40,8 +40,8 @@ const filterBytes, bytesPerCharacter, bytesPerInstruction = 512, 48, 96
 type compiler struct {
 	filter *Filter
 	depth  int // number of enclosing functions with a condition, such as any
-	// instructions and classCost are the total number of instructions, and the total cost of parsing character classes, of the regular
-	// expressions that were compiled so far.
+	// These are totals for all regular expressions compiled so far: their number of instructions, and the cost of parsing their
+	// character classes.
 	instructions, classCost int
 }
 

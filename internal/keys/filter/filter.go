@@ -57,7 +57,7 @@ var (
 type Filter struct {
 	source    string
 	condition term
-	// fields contains the names of the JSON fields at top level that the expression uses.
+	// fields contains the names of the top-level JSON fields that the expression reads.
 	fields []string
 	// usesValue is false if the expression uses only the key and its revisions.
 	usesValue bool

@@ -14,14 +14,13 @@ import (
 
 // Result is the result of [Find].
 type Result struct {
-	// RangeResult contains the matching keys. If RangeResult.More is false, RangeResult.Count is
-	// the number of all matching keys. Otherwise more keys than Count may match, and Count is
-	// greater than the limit of the request.
+	// RangeResult contains the matching keys. Its Count is exact if More is false. If More is true, Count is only a lower bound, and
+	// exceeds the limit of the request.
 	kv.RangeResult
 	// Scanned is the number of keys that were read.
 	Scanned int64
-	// Skipped is the number of keys that do not match because the filter cannot be evaluated:
-	// their value is not a JSON object, or it is too large.
+	// Skipped counts the keys for which the filter could not be evaluated. Their value is too large, or is not a JSON object. These
+	// keys count as not matching.
 	Skipped int64
 	// Hint is a message for the user if the filter uses a JSON field that no value contains, for
 	// example because its name is misspelled. Otherwise Hint is empty.
@@ -168,7 +167,8 @@ func (s *seenFields) add(fields []string, object map[string]json.RawMessage) {
 	}
 }
 
-// hint returns a message about the first field of the filter that no scanned JSON value contains.
+// hint helps the user to find a typo in a filter. It returns a message if the filter names a field that none of the scanned JSON values
+// has, and otherwise "".
 func (s *seenFields) hint(fields []string) string {
 	for i, used := range s.used {
 		if used {

@@ -16,13 +16,15 @@ import (
 const (
 	// maxPattern is the maximum number of instructions of one compiled regular expression.
 	maxPattern = 500
-	// maxInstructions and maxBytes limit the instructions and the memory of all regular expressions.
+	// maxInstructions and maxBytes limit the total compiled size of all regular expressions in one filter.
 	maxInstructions, maxBytes = 2000, 2 << 20
-	// maxClassCost limits the sum of [classCost] to about 30 ms of parsing.
+	// maxClassCost limits the total cost of parsing the character classes of regular expressions, such as [a-z]. It corresponds to
+	// about 30 ms; see [classCost].
 	maxClassCost = 600_000
-	// unicodeClassCost is the cost of a class such as \pL, whose ranges the parser copies and sorts.
+	// unicodeClassCost is what a Unicode character class such as \pL counts towards maxClassCost. Such a class is slow to parse,
+	// because the regexp parser copies and sorts its character ranges.
 	unicodeClassCost = 2000
-	// lastFolded is the last character that has an upper and a lower case.
+	// lastFolded is the highest Unicode code point that has both an upper-case and a lower-case form.
 	lastFolded = 0x1e943
 )
 
@@ -83,8 +85,8 @@ func (c *compiler) pattern(pattern string) (_ *regexp.Regexp, instructions int, 
 	return re, instructions, err
 }
 
-// estimateInstructions returns an upper bound of the instructions for re, without expanding its
-// repetitions. The parser limits the product of nested repetitions to 1,000.
+// estimateInstructions returns an upper bound for the number of instructions in the compiled form of re. It does not expand repetitions
+// such as x{10}. In nested repetitions such as (x{10}){20}, Go's parser limits the product of the counts to 1,000.
 func estimateInstructions(re *syntax.Regexp) int {
 	size := 0
 	for _, sub := range re.Sub {
@@ -101,11 +103,11 @@ func estimateInstructions(re *syntax.Regexp) int {
 	return size + len(re.Sub) + 1
 }
 
-// ignoreCase matches the flags of a pattern that can select matching without case, such as (?i).
+// ignoreCase finds flags such as (?i), which make a regular expression case-insensitive.
 var ignoreCase = regexp.MustCompile(`\(\?[msU]*i`)
 
-// classCost returns an upper bound of the characters that the parser visits in the classes of a pattern.
-// With the flag i, the parser looks up the other case of each character in a range such as a-z.
+// classCost returns an upper bound for the work of parsing the character classes of a regular expression, counted in characters. With
+// the flag (?i), a range such as [a-z] is expensive: the parser looks up the other case of every character in it.
 func classCost(pattern string) int {
 	cost := unicodeClassCost * (strings.Count(pattern, `\p`) + strings.Count(pattern, `\P`))
 	if !ignoreCase.MatchString(pattern) {
@@ -122,8 +124,8 @@ func classCost(pattern string) int {
 	return cost
 }
 
-// firstCharacter decodes the first character of a pattern, which can have the form \x{10FFFF}. For
-// other escapes, which mean characters below 512, it returns a backslash.
+// firstCharacter returns the first character of a regular expression, and its length in bytes. It decodes escapes of the form
+// \x{10FFFF}. For any other escape, it returns a backslash. Such an escape can only denote a code point below 512.
 func firstCharacter(pattern string) (r rune, size int) {
 	if rest, ok := strings.CutPrefix(pattern, `\x{`); ok {
 		digits, _, closed := strings.Cut(rest, "}")

@@ -52,11 +52,11 @@ func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.E
 	return out, nil
 }
 
-// effect returns how the event ev affects its key: the key starts to match, stops matching, or
-// still matches. The result is 0 if the event is not selected.
+// effect reports whether the key of ev starts matching, stops matching, or keeps matching the filter. It returns 0 if the watch should
+// omit ev.
 //
-// earlier is the last selected event of the same key and transaction, or nil. It replaces ev.Prev,
-// which is the state before the whole transaction.
+// A transaction can change a key twice, and ev.Prev does not show the first change. So if the watch has already selected an event for
+// this key and transaction, pass it as the last argument. Otherwise pass nil.
 func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
 	prev := ev.Prev
 	var before, compacted bool

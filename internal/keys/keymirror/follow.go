@@ -25,14 +25,16 @@ type Source interface {
 type Copy interface {
 	// Keys yields the keys of the copy, in any order.
 	Keys() iter.Seq[string]
-	// Compare reports whether the copy contains the key of k, and whether it contains this state of the key. Comparing revisions is not
-	// enough, because another cluster can use the same revisions for other values.
+	// Compare looks up k.Key in the local copy. It reports whether the key exists there, and whether it is the same as k. Comparing
+	// revisions is not enough, because another cluster can use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
-	// Apply applies a batch of events to the local copy. [Run] also calls it while it lists all keys: the events are then the differences
-	// between the copy and the store. In such a batch, the field More is true, and each event has its field Match set. If the listing
-	// fails, Run starts a new one. An error of Apply ends Run, unless the error is temporary or concerns an unavailable revision.
+	// Apply applies a batch of events to the local copy. An error ends [Run], unless it is temporary or means that a revision is
+	// unavailable.
+	//
+	// The last argument is true if the events come from a full read of the keys, and not from a watch. Such events describe how the
+	// store differs from the copy. b.More and [kv.Event.Match] are then set. Run restarts a full read that fails.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
-	// Listed is called after each complete listing: the copy now equals the store at rev.
+	// Listed is called each time [Run] has finished reading all keys. The local copy then equals the store at the revision rev.
 	Listed(rev kv.Revision) error
 }
 
@@ -68,8 +70,8 @@ func Run(ctx context.Context, s Source, r Request, c Copy) error {
 		case f.Retrying != nil:
 			f.Retrying(err)
 		}
-		// After any error other than an outage, list the keys again. If the server refuses the watch for a long time because a limit is
-		// reached, these repeated listings keep the local copy up to date.
+		// Reread all keys before the next watch, unless the store was merely unavailable. This keeps the local copy up to date even if
+		// the server refuses every watch because of a limit.
 		list = !f.complete || kv.CodeOf(err) != kv.Unavailable
 		if !f.pause.Wait(ctx) {
 			return nil
@@ -101,11 +103,11 @@ func (f *follower) step(ctx context.Context, list bool) error {
 // errLagging means that a member has listed the keys at an older revision than the local copy has.
 var errLagging = &kv.Error{Code: kv.Unavailable, Message: "the member that has responded lags behind the cluster"}
 
-// deletesPerBatch is the maximum number of delete events per batch. Such events remove the keys from the copy that a new listing no longer
-// contains.
+// deletesPerBatch is the maximum number of delete events per batch. These events are generated after all keys were read again, for
+// local keys that no longer exist in the store.
 const deletesPerBatch = 1000
 
-// list reads the keys at one revision, and applies the differences to the copy.
+// list reads all watched keys at one revision, and updates the local copy to match them.
 func (f *follower) list(ctx context.Context) error {
 	f.complete = false
 	missing := map[string]bool{}
@@ -146,8 +148,8 @@ func (f *follower) list(ctx context.Context) error {
 	return f.copy.Listed(rev)
 }
 
-// checkListing returns errLagging if a listing at the revision rev is older than the copy because the member lags. It accepts
-// an older listing if the cluster was restored or created again, which lowers its revisions.
+// checkListing keeps a lagging member from moving the local copy of the keys back in time. It returns errLagging if the keys were read
+// at a revision below that of the copy. It allows the lower revision if the cluster was restored or recreated.
 func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	if rev >= f.revision || f.Level != kv.Eventual {
 		return nil
@@ -161,7 +163,8 @@ func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	return nil
 }
 
-// difference compares a key from a listing with the local copy, and returns how the key changes the copy, or 0 if it does not.
+// difference reports whether k, a key read from the store, is new or has changed compared with the local copy. It returns 0 if the copy
+// of k is up to date.
 func (f *follower) difference(k *kv.KeyValue) kv.Match {
 	switch exists, same := f.copy.Compare(k); {
 	case same:
@@ -174,7 +177,7 @@ func (f *follower) difference(k *kv.KeyValue) kv.Match {
 	return kv.MatchInitial
 }
 
-// watch applies the changes after f.revision to the copy.
+// watch keeps the local copy of the keys up to date, by applying all changes after f.revision.
 func (f *follower) watch(ctx context.Context) error {
 	w := f.Watch
 	w.Start, w.NoPut, w.NoDelete = f.revision+1, false, false

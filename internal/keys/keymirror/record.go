@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Record contains the reads of a [Snapshot] and their results. Package lastgood stores it as JSON.
+// Record lists the keys and prefixes that were read through a [Snapshot], with the results. Package lastgood stores it as JSON.
 type Record struct {
 	Cluster  kv.ClusterID
 	Revision kv.Revision
@@ -21,7 +21,7 @@ type Record struct {
 type Read struct {
 	Key    []byte
 	Prefix bool
-	// Denied is true if the caller lacked the permission for this read. A template then tries the key again without its leading slash.
+	// Denied is true if the caller had no permission for this read. Templates react to this: if reading "/a" is denied, they try "a".
 	Denied bool
 	Keys   []kv.KeyValue
 }
@@ -55,7 +55,8 @@ func (r *Record) Replay() *Snapshot {
 	return s
 }
 
-// Repeat sends the successful reads to source again. It returns the cluster that has responded, or 0, and the first error.
+// Repeat runs the reads recorded in r again, except those that were denied. It returns the ID of the cluster that has responded (0 if
+// none), and the first error.
 func (r *Record) Repeat(ctx context.Context, source pager.Reader) (kv.ClusterID, error) {
 	s := NewSnapshot(source)
 	for _, read := range r.Reads {

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkHistory reads the cluster's keys at the revision of the local copy, and returns [ErrReplaced] if they differ from the copy. A
-// restored cluster can have the ID of the old one and higher revisions, so only the keys show the difference.
+// checkHistory detects that the cluster was restored from a backup. The cluster ID and the revision do not reliably show this. So it
+// reads the keys at the revision of the local copy, and returns [ErrReplaced] if they differ from that copy.
 func (f *follower) checkHistory(ctx context.Context) error {
 	unseen := 0
 	for range f.copy.Keys() {

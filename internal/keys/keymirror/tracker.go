@@ -19,9 +19,8 @@ import (
 // ranges can be at different revisions. A Tracker therefore uses watches only to detect a change, and then reads all keys again
 // at one revision. Its methods are not safe for concurrent use.
 type Tracker struct {
-	// Review is an optional function that receives the snapshot and the error of each [Tracker.Read], and returns the error that Read
-	// returns. It also receives each error that ends a watch, with a nil snapshot. Set it before the first read. It must be safe for
-	// concurrent use.
+	// Review is an optional hook that can inspect the result of each [Tracker.Read] and replace its error. It is also called, with a
+	// nil snapshot, when an error ends a watch. Set it before the first read. It must be safe for concurrent use.
 	Review func(*Snapshot, error) error
 
 	source  Source
@@ -66,7 +65,7 @@ func NewTracker(s Source) *Tracker {
 // Changed returns a channel that receives a value when the result of [Tracker.Read] may have changed since its last call.
 func (t *Tracker) Changed() <-chan struct{} { return t.changed }
 
-// SetChanged sends a value to the channel of [Tracker.Changed], unless one is waiting there. It is safe for concurrent use.
+// SetChanged signals the channel of [Tracker.Changed], unless a signal is already pending. It is safe for concurrent use.
 func (t *Tracker) SetChanged() {
 	select {
 	case t.changed <- struct{}{}:
@@ -74,8 +73,8 @@ func (t *Tracker) SetChanged() {
 	}
 }
 
-// Read calls the function read with a snapshot of the latest revision. It then watches the keys that this function has requested, even if
-// the function has returned an error.
+// Read runs the callback with a snapshot of the latest revision. It then watches the keys that the callback has read, even if the
+// callback returns an error. But if a read from the store has failed, Read schedules a retry instead.
 func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	select {
 	case <-t.changed:
@@ -105,8 +104,8 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	return err
 }
 
-// follow watches the keys of sp until ctx ends, and signals each change. It also signals each listing of the keys, so that a
-// change between [Tracker.Read] and the start of the watch is not missed.
+// follow watches the key range sp until ctx ends, and calls t.SetChanged after each change. It also calls t.SetChanged after the full
+// read that precedes a watch, because keys may have changed since [Tracker.Read].
 func (t *Tracker) follow(ctx context.Context, sp span) {
 	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
 	r.Watch.Key, r.Watch.End = keys.Key, keys.End
@@ -152,8 +151,8 @@ func (n notifier) Apply(_ context.Context, b kv.WatchBatch, listing bool) error 
 	return nil
 }
 
-// concernsReader reports whether an event can change a configuration. It returns false for the keys of locks and queues.
-// Otherwise each lock or job would make all programs that read the prefix read it again, save their cache and send a report.
+// concernsReader reports whether a watch event can change a configuration. Events of locks and queues cannot. Without this filter,
+// every lock or job would make all applications reload the prefix, save their cache and report to the cluster.
 func concernsReader(ev kv.Event) bool {
 	after := &ev.KV
 	if ev.Type == kv.DeleteEvent && ev.Prev != nil {
@@ -169,8 +168,10 @@ func (n notifier) Listed(kv.Revision) error {
 	return nil
 }
 
-// Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results. A Snapshot omits the keys of
-// locks and queues. Otherwise configuration caches would contain jobs, and a cluster that contains only a lock would not count as empty.
+// Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results.
+//
+// Snapshot hides the keys of locks and queues. Otherwise, queued jobs would be cached as configuration. Also, a single lock would make
+// an empty cluster look as if it had a configuration.
 type Snapshot struct {
 	source   pager.Reader
 	origin   pager.Origin
@@ -184,7 +185,7 @@ type Snapshot struct {
 	failed   bool     // a read has returned another error than a denial
 }
 
-// NewSnapshot returns a snapshot for a caller that does not follow the keys.
+// NewSnapshot returns a snapshot for reading keys once, without watching them for changes.
 func NewSnapshot(s pager.Reader) *Snapshot {
 	return &Snapshot{source: s, started: time.Now(), spans: map[span][]kv.KeyValue{}, denied: map[span]error{}}
 }
@@ -198,10 +199,10 @@ func (s *Snapshot) Revision() kv.Revision { return s.revision }
 // Failed reports whether a read has failed for a reason other than a missing permission.
 func (s *Snapshot) Failed() bool { return s.failed }
 
-// FirstKey returns the key or prefix of the first successful read. The caller is therefore known to have the permission to read this key.
+// FirstKey returns the first key or prefix that was read successfully. The caller is therefore known to have read permission for it.
 func (s *Snapshot) FirstKey() []byte { return s.first }
 
-// Key returns a key, or no keys if it does not exist.
+// Key reads a single key. The result has one element, or none if the key does not exist.
 func (s *Snapshot) Key(ctx context.Context, key string) ([]kv.KeyValue, error) {
 	return s.read(ctx, span{key: key})
 }

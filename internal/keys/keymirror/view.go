@@ -12,10 +12,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// View contains the followed keys at one revision. Package config publishes a type with the same fields.
+// View contains the keys under a watched prefix, at one revision. The public type config.View has the same fields.
 type View struct {
 	Revision kv.Revision
-	// Keys maps the names of the keys, without the prefix, to the keys.
+	// Keys contains each key with its value and metadata. The map key is the key's name without the watched prefix.
 	Keys map[string]kv.KeyValue
 	// Changed contains the sorted names of the keys that were written or deleted since the previous view.
 	Changed []string
@@ -25,14 +25,14 @@ type View struct {
 // notification. This revision is recent, so it has rarely been compacted.
 const progress = 10 * time.Second
 
-// Prefix returns the request for the keys that start with prefix. With [kv.Eventual], the follower needs no quorum.
+// Prefix returns a [Request] to mirror all keys with the given prefix. With the level [kv.Eventual], mirroring works without a quorum.
 func Prefix(prefix string, level kv.ReadLevel) Request {
 	keys := pager.Prefix(prefix)
 	return Request{Level: level, Watch: kv.WatchRequest{Key: keys.Key, End: keys.End, Progress: progress, RequireLeader: level != kv.Eventual}}
 }
 
-// Views yields a view of the keys of r, which all start with prefix, and then the same view after each change. It yields the
-// error of [Run], if there is one, with a nil view.
+// Views watches the keys that r selects, which must all start with prefix. It yields their state at the start and after each change,
+// always in the same [View] object. If [Run] fails, Views yields a nil view and the error.
 func Views(ctx context.Context, s Source, prefix string, r Request) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
 		c := &viewCopy{prefix: prefix, yield: yield, view: View{Keys: map[string]kv.KeyValue{}}}
@@ -42,7 +42,8 @@ func Views(ctx context.Context, s Source, prefix string, r Request) iter.Seq2[*V
 	}
 }
 
-// viewCopy is a [Copy] with values. While the keys are being listed, it yields no [View] until the listing is complete.
+// viewCopy is a [Copy] that keeps the watched keys and values in memory, and yields them as a [View]. It yields nothing until it has
+// received all existing keys.
 type viewCopy struct {
 	prefix string
 	yield  func(*View, error) bool

@@ -13,13 +13,13 @@ type Origin struct {
 	revision kv.Revision // the highest current revision in a linearizable response
 }
 
-// Cluster returns the cluster of the responses, or 0 before the first one.
+// Cluster returns the ID of the cluster that has answered the reads, or 0 before the first response.
 func (o *Origin) Cluster() kv.ClusterID { return o.cluster }
 
 type originKey struct{}
 
-// Bind returns a context in which a network client checks that all reads are served by the same cluster, which o records; see [SameOrigin].
-// If ctx is already bound to an Origin, Bind returns ctx unchanged.
+// Bind returns a context whose reads must all come from the same cluster. A network client remembers that cluster in o, and checks each
+// response with [SameOrigin]. A context that is already bound is returned unchanged.
 func (o *Origin) Bind(ctx context.Context) context.Context {
 	if ctx.Value(originKey{}) != nil {
 		return ctx
@@ -27,9 +27,10 @@ func (o *Origin) Bind(ctx context.Context) context.Context {
 	return context.WithValue(ctx, originKey{}, o)
 }
 
-// SameOrigin reports whether a response comes from the same cluster as the earlier responses of the [Origin] in ctx. Without an
-// Origin, it returns true. A network client calls it with the cluster ID and the current revision of each response. A restored
-// cluster can keep its ID, so a lower revision in a linearizable read also counts as another cluster.
+// SameOrigin detects that the cluster was replaced between two reads. A network client calls it for each response. It returns false if
+// the cluster ID differs from the one recorded in the [Origin] of ctx. Without an Origin, it returns true.
+//
+// A restored cluster can keep its ID. So SameOrigin also returns false if the revision of linearizable reads goes backwards.
 func SameOrigin(ctx context.Context, level kv.ReadLevel, cluster kv.ClusterID, revision kv.Revision) bool {
 	o, _ := ctx.Value(originKey{}).(*Origin)
 	switch {

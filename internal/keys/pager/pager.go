@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// MaxBytes is the maximum size of a page, unless the page has only one key. A member enforces the limit before it copies a page. Over the
-// network, the limit is an estimate from the size of the previous page.
+// MaxBytes limits the size of a page of keys. Only a page with a single key may be larger. An embedded member enforces the limit before
+// it copies the keys. A network client can only estimate how many keys fit, from the size of the previous page.
 const MaxBytes = 1 << 20
 
 const (
@@ -63,11 +63,11 @@ func Pages(ctx context.Context, s Reader, r kv.Range) iter.Seq2[kv.RangeResult, 
 // Pager reads one page per call. It is for callers that skip keys or read several ranges; others use [Pages].
 type Pager struct {
 	Store Reader
-	// Rest is the part of the range that was not read yet, in key order. Its Limit is the number of keys of the next page;
-	// 0 means 100. If its Revision is 0, the first page sets it. The caller may change Key and End between pages.
+	// Rest is the range of keys that remains to be read, in key order. Rest.Limit is the number of keys in the next page; 0 means 100.
+	// If Rest.Revision is 0, the first read sets it to the current revision. The caller may change Rest.Key and Rest.End between pages.
 	Rest kv.Range
-	// OneMember is true if the same member serves all reads. Only the read of the first page then needs a quorum, because this member
-	// already has the revision for the later pages.
+	// OneMember is true if all pages are read from the same member. Only the first page then needs a quorum. The later pages use the
+	// same revision, which that member has already applied.
 	OneMember bool
 	// Header is the header of the first response.
 	Header kv.Header
@@ -75,8 +75,8 @@ type Pager struct {
 	origin Origin
 }
 
-// Next reads the next page. If most is positive, the page has at most that many keys. The revision of the result is the
-// revision of its keys, and More is false for the last page.
+// Next reads the next page of keys. A positive last argument limits the number of keys. In the result, Revision is the revision at
+// which the keys were read, and More is false on the last page.
 func (p *Pager) Next(ctx context.Context, most int64) (kv.RangeResult, error) {
 	r := p.Rest
 	r.Limit, r.NoCount = cmp.Or(r.Limit, firstKeys), true

@@ -7,12 +7,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Writer executes the transactions of one command, and marks them as one change for the history; see
+// Writer executes the transactions of one CLI command. It links them, so that the history shows them as a single change; see
 // [kv.Author.Continues]. It is safe for concurrent use.
 type Writer struct {
 	store kv.KV
-	// first is a channel with one element: the revision of the first write, or 0 before that write. While the element is 0, a transaction
-	// takes it out of the channel for as long as it runs, so that the other transactions wait.
+	// This channel holds one value: the revision of the Writer's first write, or 0 if there was none yet. A transaction that takes out
+	// 0 puts a value back only when it has finished. Other transactions thus wait for the first write.
 	first chan kv.Revision
 }
 
@@ -23,8 +23,8 @@ func NewWriter(s kv.KV) *Writer {
 	return w
 }
 
-// Txn executes t. Transactions run one at a time until one of them has changed a key, because the later transactions must carry the
-// revision of that first change.
+// Txn executes one of the transactions that together form a large change. To link them in the history, each one stores the revision of
+// the first write in [kv.Author.Continues]. Until that revision is known, concurrent calls run one at a time.
 func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	first := <-w.first
 	if first != 0 {
@@ -37,8 +37,9 @@ func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return w.store.Txn(kv.WithAuthor(ctx, author), t)
 	}
 	res, err := w.store.Txn(ctx, t)
-	// Remember the revision as that of the first write only if the transaction has changed a key. Otherwise it can be the revision of
-	// another client's change.
+	// Remember the revision of the first transaction that changes a key. Later transactions name it in Author.Continues, so that the
+	// history shows them as one change. A transaction without changes has no revision of its own: res.Revision may come from another
+	// client's write.
 	if err == nil && slices.ContainsFunc(res.Ops, func(op kv.OpResult) bool { return op.Kind == kv.OpPut || op.Deleted > 0 }) {
 		first = res.Revision
 	}

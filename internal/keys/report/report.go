@@ -1,4 +1,5 @@
-// Package report tells the cluster which revision of a configuration a program uses. A failure never affects the program.
+// Package report lets an application tell the cluster which revision of its configuration it uses. A failed report never affects the
+// application.
 package report
 
 import (
@@ -18,8 +19,8 @@ const (
 	closeLimit = time.Second
 )
 
-// Reporter keeps the cluster's report about one program up to date, in the background. Its methods are safe for concurrent use. A nil
-// Reporter does nothing.
+// Reporter tells the cluster which configuration an application has accepted or rejected; see [kv.ConfigReader]. It sends updates in
+// the background. Its methods are safe for concurrent use. A nil Reporter does nothing.
 type Reporter struct {
 	registry kv.ReaderRegistry
 	changed  chan struct{}
@@ -89,8 +90,8 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	return r.registry.ReportReader(ctx, state)
 }
 
-// Close stops the Reporter and removes the program's [kv.ConfigReader] report from the cluster. The argument failed says that the program
-// exits with an error. If it does, and it has rejected a revision of its configuration, the report instead remains until it expires.
+// Close stops the Reporter, and normally removes its report from the cluster. Pass true if the application is exiting with an error. In
+// that case, a report of a rejected configuration is not removed, but stays until it expires.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
 		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })

@@ -7,10 +7,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DeleteCurrent executes deletions for a caller that does not know the revision of key. The transaction does not succeed if
-// key is written after the call has begun. A late copy of the request therefore cannot delete a later value.
+// DeleteCurrent executes deletions in such a way that a delayed duplicate request cannot delete a newer value. It first reads the given
+// key. It then deletes only if nobody has written that key since the read.
 //
-// This condition needs the permission to read key. Without it, the deletions have no condition.
+// If the caller has no permission to read the key, the deletions are unconditional.
 func DeleteCurrent(ctx context.Context, s kv.KV, key []byte, deletions []kv.Op) (kv.TxnResult, error) {
 	t := kv.Txn{Success: deletions}
 	found, err := s.Range(ctx, kv.Range{Key: key, KeysOnly: true})

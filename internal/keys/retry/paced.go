@@ -23,11 +23,12 @@ type rejection struct {
 	at  time.Time
 }
 
-// throttledFor is how long the calls count as throttled after a rejection. It is longer than the pause between two attempts.
+// throttledFor is how long a task is reported as throttled after a rate limit has rejected one of its calls. It is longer than the
+// pause between two retries.
 const throttledFor = 5 * time.Second
 
-// Paced returns a context that makes the client retry a call that a rate limit rejects, until the call times out. Use it for a task that
-// needs several calls. If the whole task were retried instead, its first call would use up the allowed rate each time.
+// Paced returns a context in which the client retries rate-limited calls until they time out. Use it for a task with several calls.
+// Retrying the whole task might never succeed: each time, its first call would use up the allowed rate.
 func Paced(ctx context.Context) context.Context {
 	if ctx.Value(pacedKey{}) != nil {
 		return ctx
@@ -35,7 +36,8 @@ func Paced(ctx context.Context) context.Context {
 	return PacedWithReport(ctx, func(error) {})
 }
 
-// PacedWithReport is like [Paced], but also calls report for a rejection if there was no other rejection in the preceding minute.
+// PacedWithReport is like [Paced], but also calls report() when a rate limit rejects a call. After that, it reports again only after a
+// minute without rejections.
 func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 	return context.WithValue(ctx, pacedKey{}, &pacing{report: report, turn: make(chan struct{}, 1)})
 }
@@ -43,9 +45,9 @@ func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 // Unpaced undoes [Paced].
 func Unpaced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, nil) }
 
-// InTurn runs the given function and returns its result. If ctx is from [Paced] and a rate limit has recently rejected a request, the
-// functions with this context run one at a time, so that they do not compete for the allowed rate. The client's retries after a rate limit
-// (see [Paced]) are enabled only for functions that run one at a time.
+// InTurn runs a callback that sends requests. Callbacks that share a [Paced] context normally run in parallel. Once the server's rate
+// limit rejects a request, they run one at a time, so that they do not compete. Only then are rate-limited requests retried. With any
+// other context, InTurn just runs the callback.
 func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (res R, err error) {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil {
@@ -66,16 +68,16 @@ func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (
 		if Throttled(ctx) != nil {
 			break
 		}
-		// The throttling has ended during the wait, so the calls run concurrently again. During an outage, each call would
-		// otherwise wait for the timeouts of all calls before it.
+		// The rate limit no longer applies, so release the semaphore p.turn and let calls run in parallel again. During an outage,
+		// sequential calls would each wait for their own timeout, one after the other.
 		<-p.turn
 	}
 	defer func() { <-p.turn }()
 	return call(ctx)
 }
 
-// WaitsForRate reports whether a call that failed with err is to be retried, because err comes from a rate limit and ctx from [Paced]. It
-// records such a rejection for [Throttled].
+// WaitsForRate reports whether a failed call should wait and retry. This is the case if err is [kv.ErrRateLimited] and ctx comes from
+// [Paced]. The error is then also saved for [Throttled].
 func WaitsForRate(ctx context.Context, err error) bool {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil || !errors.Is(err, kv.ErrRateLimited) {
@@ -88,8 +90,8 @@ func WaitsForRate(ctx context.Context, err error) bool {
 	return true
 }
 
-// Throttled returns the last rejection by a rate limit, if a call with ctx has received one recently, and otherwise nil.
-// After such a rejection, a timeout can be the result of the rate limit, and shows nothing about the state of the keys.
+// Throttled returns the rate limit error that a call with ctx has recently received, or nil. It is always nil unless ctx comes from
+// [Paced]. After such an error, a timeout may be due to the rate limit, and says nothing about the state of the keys.
 func Throttled(ctx context.Context) error {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil {

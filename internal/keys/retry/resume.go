@@ -8,19 +8,19 @@ import (
 
 type resumeKey struct{}
 
-// OnResume returns a context for a watch. The watch calls check before it continues on a new connection, which can lead
-// to a restored cluster. An error that is not temporary ends the watch.
+// OnResume returns a context that makes a watch call check after each reconnect, before the watch continues. The check can detect that
+// the cluster was restored in the meantime. If it returns a permanent error, the watch ends.
 func OnResume(ctx context.Context, check func(context.Context) error) context.Context {
 	return context.WithValue(ctx, resumeKey{}, check)
 }
 
-// WithoutResume returns a context for a watch that ends with [kv.ErrCompacted] instead of continuing on a new connection.
-// It is for callers that wait for a change, and then read again.
+// WithoutResume returns a context in which watches do not resume after a lost connection. They end with [kv.ErrCompacted] instead. Use
+// it if the watch only signals that the keys must be read again.
 func WithoutResume(ctx context.Context) context.Context {
 	return OnResume(ctx, func(context.Context) error { return kv.ErrCompacted })
 }
 
-// Resumed calls the function of [OnResume], if ctx has one.
+// Resumed runs the check that [OnResume] has stored in ctx, if any. A watch calls it before it continues on a new connection.
 func Resumed(ctx context.Context) error {
 	if check, ok := ctx.Value(resumeKey{}).(func(context.Context) error); ok {
 		return check(ctx)

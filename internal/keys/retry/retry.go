@@ -33,19 +33,19 @@ func Temporary(err error) bool {
 	case kv.Unavailable:
 		return true
 	case kv.ResourceExhausted:
-		// The other errors with this code, such as a full store or a result that is too large, do not end by
-		// themselves. A retry would hide them from the person who can correct them.
+		// Retry only if the exceeded limit is temporary. Errors such as a full store or an oversized result need a person to act, and
+		// retries would hide them.
 		return slices.ContainsFunc(passingLimits, func(limit error) bool { return errors.Is(err, limit) })
 	case kv.Canceled:
-		// A member that shuts down cancels its requests, and another member can serve them. A
-		// cancellation in this process is final.
+		// Retry if a member has canceled the request because it is shutting down: another member can serve it. Do not retry if this
+		// process has canceled the context.
 		return !errors.Is(err, context.Canceled)
 	}
 	return false
 }
 
-// TemporaryOrFull is like [Temporary], but also returns true if the store is full or a token has reached its limit of leases. It is for
-// loops that report each error: they can wait until an operator or a compaction has freed space.
+// TemporaryOrFull is like [Temporary], but also returns true if the store is full or a token has too many leases. These errors can last
+// until an operator or a compaction frees space. Use TemporaryOrFull in retry loops that report each error.
 func TemporaryOrFull(err error) bool {
 	return Temporary(err) || errors.Is(err, kv.ErrNoSpace) || errors.Is(err, kv.ErrTooManyLeases)
 }

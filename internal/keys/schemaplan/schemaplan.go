@@ -1,6 +1,8 @@
-// Package schemaplan checks schemas for commands that write a complete state of many keys, such as undo and import. A member checks each
-// write separately. It therefore rejects the deletion of a key that the schema requires, even if the final state is valid without this key.
-// This package finds such deletions and exempts them from the check.
+// Package schemaplan validates bulk changes, such as an undo or an import, against schemas.
+//
+// A member validates each write alone, so it rejects the deletion of a required key. But the bulk change as a whole can be valid. For
+// example, it may delete the entire optional map that requires the key. This package finds such deletions, and exempts them from the
+// member's validation.
 package schemaplan
 
 import (
@@ -14,14 +16,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Exempt is a set of keys that a schema requires, but that the writer may delete nevertheless.
+// Exempt is a set of keys that may be deleted even though their schema marks them as required.
 type Exempt map[string]bool
 
 // State reports whether any key k with key <= k < end exists after the planned writes.
 type State func(key, end []byte) (bool, error)
 
-// Check returns the schema violations of writes. If the planned state does not need a required key, its deletion is not returned as a
-// violation; Check adds the key to e instead.
+// Check returns the schema violations that the writes would cause.
+//
+// Deleting a key that the schema requires is normally a violation. But the data may be valid without that key once all planned changes
+// are made. Check then adds the key to the exemptions e, and reports no violation for it.
 func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
 	schemas := schemasOf(s)
 	if schemas == nil {
@@ -44,8 +48,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				// If no optional map contains the required key, treat the whole prefix of the schema as optional: the key may then be
-				// deleted together with all other keys of this prefix.
+				// A required key such as db/port may be deleted if its parent db/ is optional and is deleted completely. If the key has
+				// no optional parent, treat the schema's whole prefix as optional.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
@@ -59,9 +63,10 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether the key in the parameter required may be missing after the planned writes, although the schema requires it.
-// The parameter optional is the key prefix of an enclosing map that may be absent. The result is true in three cases: a map replaces the
-// key, no key with that prefix remains, or a value replaces a map that contained the key.
+// doesWithout reports whether a key that the schema requires may be missing in s. For "db/port", there are three such cases.
+//
+// (1) The key has become a map: there are keys under "db/port/". (2) An enclosing map has become a plain value: the key "db" replaces
+// all keys under "db/". (3) An optional enclosing map is gone: no key has its prefix, which is the second argument.
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)
@@ -83,8 +88,8 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	return ok && failure == nil, failure
 }
 
-// Apply gives the deletion of each exempt key the range end key+"\x00". It still deletes only this key, but members do
-// not check range deletions against schemas.
+// Apply rewrites the deletions of the keys in e, so that no schema rejects them. Members do not check range deletions against schemas.
+// So each deletion becomes a range deletion that covers only its one key.
 func (e Exempt) Apply(writes []kv.Op) {
 	for i := range writes {
 		if op := &writes[i]; e[string(op.Key)] {
@@ -93,7 +98,7 @@ func (e Exempt) Apply(writes []kv.Op) {
 	}
 }
 
-// schemasOf returns the interface to the schemas of s, or nil if s is neither a client nor a member with schemas.
+// schemasOf returns the API for managing the schemas of the store s, or nil if s does not support schemas.
 func schemasOf(s kv.Store) kv.SchemaAdmin {
 	if schemas, ok := s.(kv.SchemaAdmin); ok {
 		return schemas

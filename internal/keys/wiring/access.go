@@ -7,15 +7,16 @@ import (
 	"github.com/concord-kv/concord/internal/layout/secretkey"
 )
 
-// Access contains the functions for credentials and secret keys that package kv lacks. They check the rights of the caller.
+// Access manages credentials, and the rules that mark the values of keys as secret. These operations are not part of the public package
+// kv. They check the caller's rights.
 type Access interface {
 	Trust
 	// Offboard revokes the credentials that [Offboarding.Who] has or has created. For each credential, the result says what happens to it.
 	Offboard(context.Context, Offboarding) ([]OffboardingStep, error)
 	// ExpiredTokens returns the access tokens that have expired in the last week.
 	ExpiredTokens(ctx context.Context) ([]ExpiredToken, error)
-	// SecretKeys returns the rules that select the keys with secret values. It also returns the prefixes whose values are
-	// secret because the history excludes them.
+	// SecretKeys returns the rules that say which keys have secret values. It also returns the key prefixes that are excluded from the
+	// change history. Their values count as secret too.
 	SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []string, _ error)
 	ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error
 	// Audit adds an action of the caller to the audit records of the history. It is for actions that change nothing else in the replicated
@@ -23,12 +24,12 @@ type Access interface {
 	Audit(ctx context.Context, action, target, details string)
 }
 
-// Offboarding is a request to revoke the credentials of the caller that the field Who names, and the credentials that this caller has
-// created.
+// Offboarding is a request to end the access of a person or machine, named in [Offboarding.Who]. It revokes their own credentials, and
+// all credentials that they have created.
 type Offboarding struct {
 	Who string
-	// Keep lists credentials that are not revoked. If KeepBefore is not zero, credentials that have not changed since this time are not
-	// revoked either. Neither are credentials that were created with one of the spared credentials.
+	// Keep lists credentials that must not be revoked. KeepBefore, if set, also keeps all credentials that were last changed before
+	// that time. Keeping a credential also keeps all credentials that its holder has created with it.
 	Keep       []string
 	KeepBefore time.Time
 	DryRun     bool

@@ -25,8 +25,8 @@ type Doctor interface {
 
 // Examinations contains the diagnostic checks that a server provides to a [Doctor].
 type Examinations struct {
-	// Own is a diagnostic check that runs on each member. The checks Cluster and Data run only on the leader. Data examines the stored keys
-	// and can be slow; its reads are not counted in any metric.
+	// These functions look for problems. Own() runs on every member. Cluster() and Data() run only on the leader. Data() reads the
+	// stored keys and can be slow; these reads do not appear in the metrics.
 	Own     func(member string) []kv.Finding
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)

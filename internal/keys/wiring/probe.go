@@ -9,9 +9,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Probe is the read of a random key that [Find] sends through a wrapper. A wrapper can hide methods, but it passes reads on.
-// The member finds the Probe in the context of the read, and responds without reading its state. The result shows which
-// member is behind the wrapper, and whether the wrapper changes keys or values.
+// Probe lets [Find] locate the member inside a wrapped store. A wrapper can hide the member's methods, but it forwards reads. So Find
+// reads a random key, and puts a Probe into the context. The member stores a reference to itself in the Probe, and returns a known
+// response. A different response shows that the wrapper changes keys or values.
 type Probe struct {
 	key    string
 	member atomic.Pointer[Member]
@@ -19,12 +19,13 @@ type Probe struct {
 
 type probeKey struct{}
 
-// probeTimeout limits how long a [Probe] waits. If a wrapper changes the key of the probe, the member executes a real read, which would
-// block while the cluster has no leader.
+// probeTimeout is the timeout for a [Probe], a special read that finds the member behind a wrapped store. The member normally
+// recognizes the probe and answers at once. But a wrapper may change the probe's key. The member then does a real read, which blocks
+// without a leader.
 const probeTimeout = time.Second
 
-// sendProbe sends a [Probe] through store. It returns the member that store wraps, or nil. It also reports whether store passes keys and
-// values on unchanged.
+// sendProbe finds the member behind a store that may be a wrapper; see [Probe]. It returns nil if it finds none. The second result is
+// true if no wrapper has modified the probe's key or value.
 func sendProbe(store kv.Store) (_ *Member, unchanged bool) {
 	p := &Probe{key: "concord-probe-" + rand.Text()}
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), probeKey{}, p), probeTimeout)
@@ -42,9 +43,10 @@ func ProbeOf(ctx context.Context) *Probe {
 	return p
 }
 
-// Respond records the member, and returns the result of the probing read: the random key, with the same text as its value. ok
-// is false if key is not the random key, because the wrapper has changed the key or makes a read of its own. The member must
-// then read key as usual.
+// Respond answers the read with which [Find] searches for the member behind a wrapped store. It saves m as that member, and returns a
+// fake result with p.key as key and value.
+//
+// It returns false if the key is not p.key, for example because a wrapper has changed it. The member must then do a normal read.
 func (p *Probe) Respond(m Member, key []byte) (_ kv.RangeResult, ok bool) {
 	p.member.Store(&m)
 	echo := kv.KeyValue{Key: []byte(p.key), Value: []byte(p.key), Version: 1}

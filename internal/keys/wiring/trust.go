@@ -17,23 +17,25 @@ type Trust interface {
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
 	// CountLogins maps the name of each rule to the number of current logins that have matched it.
 	CountLogins() map[string]int
-	// Offboarded reports whether an [Offboarding] has revoked the credentials of the named caller since the caller's JWT was issued. The
-	// parameter issuedAt is the time of issue (see [trust.Login.IssuedAt]); an offboarding at exactly this time counts too.
+	// Offboarded reports whether the named caller's access was revoked at or after the time at which its JWT was issued. See
+	// [Offboarding] and [trust.Login.IssuedAt].
 	Offboarded(name string, issuedAt int64) bool
-	// ExplainRules answers an access query for a caller with an external login. serials contains the [trust.Rule.Serial] of each rule that
-	// the login has matched.
+	// ExplainRules answers the permission query q for a caller that has logged in with a JWT. The first argument identifies the login
+	// rules that the JWT has matched; see [trust.Rule.Serial].
 	ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision
 
-	// SetIssuer stores the issuer that the function discover returns. It calls discover only if the caller may change issuers.
+	// SetIssuer stores an OpenID Connect issuer. It first checks that the caller may change issuers, and only then calls discover() to
+	// get the issuer.
 	SetIssuer(_ context.Context, discover func() (trust.Issuer, error)) error
 	// SetKeys replaces the signing keys of an issuer. It fails if [trust.Issuer.Version] differs from the stored version.
 	SetKeys(context.Context, trust.Issuer) error
 	DeleteIssuer(_ context.Context, name string) error
-	// SetRule creates or replaces a rule. It fails unless the issuer of the rule has the URL issuerURL.
+	// SetRule creates or replaces a login rule. It fails if issuerURL is not the stored URL of the rule's issuer.
 	SetRule(_ context.Context, _ trust.Rule, issuerURL string) error
 	DeleteRule(_ context.Context, name string) error
 	AddLogin(context.Context, trust.Login) (kv.Header, error)
-	// Logins returns the current logins. If who is not empty, it selects them by their ID, or as in [trust.Selects].
+	// Logins returns the current logins. The string argument is an optional filter: a login ID, or a name or email address as in
+	// [trust.Selects].
 	Logins(_ context.Context, who string) ([]trust.CurrentLogin, error)
 	// EndLogin ends the login whose token is identified by mark; see [kv.TokenID.Mark]. A caller needs no right to end its own login.
 	EndLogin(_ context.Context, mark uint64) (trust.CurrentLogin, error)

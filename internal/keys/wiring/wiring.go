@@ -26,10 +26,11 @@ type Member struct {
 	// Access and Doctor are nil for a store that is not a cluster member.
 	Access Access
 	Doctor Doctor
-	// Readers stores the reports of programs about the configuration that they use. It is nil if the store is not a cluster member, or is a
-	// wrapper that changes keys.
+	// Readers records which configuration each client application uses. It is nil if the store is not a cluster member, or if a wrapper
+	// rewrites the keys or values of requests.
 	Readers kv.ReaderRegistry
-	// Hidden names the fields of Capabilities that the member supports, but that are nil because the store is a wrapper around the member.
+	// Hidden lists the capabilities that are lost because the store is a wrapper around the member. Each element is the name of a nil
+	// field in Capabilities.
 	Hidden []string
 }
 
@@ -46,13 +47,14 @@ type Handle struct {
 	source Source
 }
 
-// NewHandle returns the Handle that owner embeds. owner must be a pointer, and must pass keys and values unchanged.
+// NewHandle returns a Handle for embedding in the given store. That store must be a pointer. It must not rewrite the keys and values
+// that it passes to its cluster member.
 func NewHandle(owner kv.Store, source Source) Handle { return Handle{owner: owner, source: source} }
 
 func (h Handle) wiringHandle() Handle { return h }
 
-// offeredBy returns the member to which the [Handle] in store refers. It returns nil if store has no Handle, or only inherits one from a
-// store that it wraps.
+// offeredBy returns the member that the store exposes through a [Handle], or nil. It ignores a Handle that a wrapper has inherited by
+// embedding another store. Such a wrapper may rewrite the keys of requests.
 func offeredBy(store kv.Store) *Member {
 	holder, ok := store.(interface{ wiringHandle() Handle })
 	if !ok {
@@ -65,7 +67,8 @@ func offeredBy(store kv.Store) *Member {
 	return new(h.source.Wiring())
 }
 
-// memberBehind returns the member that store is or wraps, or nil. It also reports whether store passes keys and values on unchanged.
+// memberBehind returns the member that serves the given store, directly or through wrappers, or nil. The second result is true if no
+// wrapper modifies keys or values.
 func memberBehind(store kv.Store) (_ *Member, unchanged bool) {
 	if store == nil {
 		return nil, false
@@ -76,9 +79,9 @@ func memberBehind(store kv.Store) (_ *Member, unchanged bool) {
 	return sendProbe(store)
 }
 
-// Find returns the optional capabilities of the cluster member that store is or wraps. It omits those that a wrapper makes unusable, for
-// example by changing keys. If store does not give direct access to its member, Find reads one key through store to discover the member;
-// see [Probe].
+// Find returns the optional capabilities of a store, which is a cluster member or a wrapper around one. It omits capabilities that
+// would not work through the wrapper, for example because the wrapper changes keys. To find the member behind a wrapper, it may read
+// one key; see [Probe].
 func Find(store kv.Store, cluster kv.Cluster) Member {
 	declared := kv.CapabilitiesOf(store, cluster)
 	all, unchanged := memberBehind(store)
@@ -87,8 +90,8 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 	}
 	m := *all
 	m.Capabilities = declared
-	// History, Quotas and Schemas take key names and bypass the wrapper, so remove them if the wrapper changes keys. Keep them
-	// if the wrapper declares its own capabilities.
+	// The store may be a wrapper that rewrites key names, for example by adding a prefix. m.History, m.Quotas and m.Schemas would
+	// bypass the wrapper, and use the wrong names. Remove them, unless the wrapper itself provides them.
 	if !unchanged && m.Owner != any(store) {
 		m.History = nil
 		m.Quotas = nil
@@ -107,7 +110,7 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 	return m
 }
 
-// hiddenFields returns the names of the fields that are set in all and nil in available.
+// hiddenFields returns the names of the capabilities that are set in the first argument, but nil in the second.
 func hiddenFields(all, available kv.Capabilities) (names []string) {
 	// Do not list these fields, because their absence makes no visible difference to clients.
 	all.Owner = nil

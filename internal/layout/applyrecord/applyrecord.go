@@ -9,12 +9,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Prefix starts the key of each apply record. The rest of the key is the name of the configuration.
+// Prefix is where 'concord apply' records which keys each configuration owns. The record of a configuration is stored at Prefix + its
+// name.
 const Prefix = kv.ReservedPrefix + "apply/"
 
-// Scopes returns the prefixes under which to search for the apply record that lists the given key. The first prefix covers all records.
-// The others cover only the records whose names start with a parent path of the key. They are needed because a team often has permission
-// to read only the records that are named after its own key prefix.
+// Scopes returns the prefixes under which to search for the configuration that owns a key. 'concord apply' stores its ownership lists
+// under [Prefix]. For "a/b/c", the result is Prefix, Prefix+"a/" and Prefix+"a/b/". The longer prefixes are fallbacks for callers that
+// may not read all lists.
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
 	for i := range len(key) {
@@ -25,8 +26,8 @@ func Scopes(key string) []string {
 	return scopes
 }
 
-// Version contains the create revision and the modification revision of a key. In a stored list of owned keys (an apply record), the value
-// 0 stands for the revision at which the list itself was written.
+// Version contains the create revision and the modification revision of a key. 'concord apply' stores a list with the Version of each
+// key that it owns. There, 0 means that the key was written at the same revision as the list.
 type Version struct {
 	Created kv.Revision `json:"created,omitempty"`
 	Changed kv.Revision `json:"changed,omitempty"`
@@ -44,10 +45,11 @@ func VersionOf(k *kv.KeyValue) Version {
 type Entry struct {
 	Key []byte `json:"key"` // in base64, because keys can contain all bytes
 	Version
-	// PrefixBytes is the length of the key prefix under which the configuration was applied, in bytes. It is optional.
+	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in bytes. It may be nil.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
-	// Released is true if the key was removed from this configuration, but was not deleted because another configuration contained it too.
-	// The entry then only proves that no other client has changed the key, so that the other configuration can delete the key later.
+	// Released is for a key that two configurations share. It is true if the key was removed from this configuration, but stays in the
+	// store for the other one. The other configuration may delete the key later. It then uses the revisions in this entry to verify
+	// that no client has changed the key.
 	Released bool `json:"released,omitempty"`
 }
 
@@ -69,7 +71,7 @@ func Decode(k *kv.KeyValue) ([]Entry, error) {
 	return stored.Keys, nil
 }
 
-// Op returns the operation that stores a record under key. Without entries, it deletes the record.
+// Op returns a put that saves the list of a configuration's keys (entries) under the given key. For an empty list, it returns a delete.
 func Op(key []byte, entries []Entry) kv.Op {
 	if len(entries) == 0 {
 		return kv.Op{Kind: kv.OpDelete, Key: key}

@@ -1,5 +1,5 @@
-// Package keyclass recognizes the keys of locks, queues and services. History, undo and console share this classification.
-// It uses only the layouts that Concord defines, and never the frequency of writes.
+// Package keyclass recognizes the keys of locks, queues and services. The change history, the undo function and the web console all use
+// it. It recognizes keys by Concord's own key formats, and never by how often they are written.
 package keyclass
 
 import (
@@ -28,8 +28,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	case inQueue(key, k):
 		return kv.ClassQueue
 	case strings.HasSuffix(key, lockkey.LastRun):
-		// Recognize the key by its name alone, without testing whether it has a TTL. The client libraries use the same rule, and their
-		// watches do not show TTLs.
+		// Classify the key by its name only, and ignore its TTL. This matches the client libraries, which cannot see TTLs in watch
+		// events.
 		return kv.ClassLock
 	}
 	if _, ok := lockkey.Name(k.Key, k.Lease); ok {
@@ -38,8 +38,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	return ""
 }
 
-// OfChange returns the class of a key, given its states before and after a change; one of them can be nil. It returns "" if the key is an
-// ordinary user key in either state.
+// OfChange returns which Concord feature, such as locks, owns a changed key. The arguments are the key before and after the change; one
+// can be nil. The result is "" if either one is an ordinary user key.
 func OfChange(before, after *kv.KeyValue) kv.KeyClass {
 	if before != nil && Of(before) == "" {
 		return ""

@@ -11,15 +11,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Condition says in which case a change of a key is routine traffic: a change that programs make automatically, and that a history query
-// can hide.
+// Condition says when a change of a key counts as routine. Routine changes are those that programs make automatically, such as taking a
+// lock. A history query can hide them.
 type Condition uint8
 
 // The conditions.
 const (
 	Never Condition = iota
 	Always
-	// IfSameValue: the change is routine if the value stays the same, as when a program registers its instance again.
+	// IfSameValue: a write counts as routine traffic if it does not change the value. An example is a service instance that registers
+	// again.
 	IfSameValue
 	// IfAfterClaim: the change of a job is routine if the directly preceding change in the same transaction is that of the job's claim key
 	// (see [ClaimOf]), as when a worker claims the job. IfBeforeClaim: it is routine if the change of the claim key follows directly, as
@@ -29,8 +30,9 @@ const (
 	IfBeforeClaim
 )
 
-// Routine returns the condition under which a change of a key is routine traffic, which programs cause automatically. before and after are
-// the states of the key, and a is the author of the change.
+// Routine decides whether a key change is one that applications make automatically, such as taking a lock. The result is [Always],
+// [Never], or a condition that the caller must still check. The arguments are the key's old and new state, and the author of the
+// change.
 func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	switch class := OfChange(before, after); {
 	case class == "" || a.Message != "":
@@ -47,9 +49,9 @@ func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	return Always
 }
 
-// routineOfService is [Routine] for the keys of the service registry. Changes of health, retained and crash keys are always routine. A
-// change of any other key is never routine if the key has no lease. Such a change usually comes from a person, who disables an instance
-// or registers it permanently.
+// routineOfService decides whether a change in the service registry is routine activity; see [Routine]. Health updates and saved copies
+// of failed instances always are. Any other key needs a lease to qualify. Keys without a lease are usually written by a person, for
+// example to disable a service instance.
 func routineOfService(before, after *kv.KeyValue) Condition {
 	switch kind, _ := servicekey.Parse(string(cmp.Or(after, before).Key)); {
 	case kind == servicekey.Health || kind == servicekey.Retained || kind == servicekey.Crash:
@@ -62,8 +64,10 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 	return Always
 }
 
-// routineOfQueue is [Routine] for the keys of a work queue. A worker changes a job only in a transaction that also changes the job's claim
-// key, and never changes a job in the dead-letter list. Any other change of these keys is therefore not routine.
+// routineOfQueue implements [Routine] for the keys of work queues. Changes by workers are routine, and manual changes are not.
+//
+// Two rules identify a worker. When it changes a job, it also changes its claim (its lock on the job). And it never changes a dead
+// letter.
 func routineOfQueue(before, after *kv.KeyValue) Condition {
 	switch dir, name := path.Split(string(before.Key)); {
 	case strings.HasSuffix(dir, queuekey.Jobs) && after == nil:
@@ -82,9 +86,8 @@ func ClaimOf(job []byte) string {
 	return strings.TrimSuffix(dir, "jobs/") + "claims/" + entry
 }
 
-// Intervention returns a context whose changes the history does not hide as routine traffic. For this, it adds message to the author of
-// ctx, unless the author already has a message. Commands such as 'lock break' need this, because their writes look like those of the client
-// that holds the lock.
+// Intervention returns a context for a manual change, such as 'lock break', that must be visible in the history. The history hides
+// routine writes to locks, unless they have a message. So Intervention adds the message, if ctx has none yet.
 func Intervention(ctx context.Context, message string) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {

@@ -7,10 +7,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// IsSetting reports whether k is a part of the configuration below prefix. The keys of locks and queues are not, and neither are folders of
-// Consul. Keys below [kv.ReservedPrefix] count only if prefix itself selects these reserved keys. Schemas and all readers of a
-// configuration use this rule. The libraries in sdk/ have their own copies of the rule, and all are tested with
-// test/testdata/settings.json.
+// IsSetting reports whether k is a configuration key below prefix. Lock keys, queue keys and Consul folders (keys that end in "/" and
+// have no value) are excluded. So are reserved keys, unless prefix starts with [kv.ReservedPrefix].
+//
+// Schemas and all configuration readers use this rule. The libraries in sdk/ reimplement it; test/testdata/settings.json tests all
+// versions.
 func IsSetting(prefix string, k *kv.KeyValue) bool {
 	isFolder := len(k.Value) == 0 && bytes.HasSuffix(k.Key, []byte("/"))
 	return !isFolder && (Of(k) == "" || strings.HasPrefix(prefix, kv.ReservedPrefix))

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// The parts of a queue's keys that directly follow the name of the queue.
+// These constants are parts of the keys of a queue. For example, the jobs of the queue NAME are stored below NAME/jobs/.
 const (
 	Jobs    = "/jobs/"
 	Claims  = "/claims/"  // a worker claims a job with the leased key NAME/claims/ENTRY
@@ -22,8 +22,8 @@ const (
 	Workers = "/workers/" // NAME/workers/lease-LEASE contains the entry that a proxy has claimed
 )
 
-// The key of a job ends with TIME-ID-DELIVERIES, so dashes and slashes in the job ID are escaped. Workers of version 0.2.0 do not
-// unescape an ID: they report and store its escaped form.
+// A job's key ends with TIME-ID-DELIVERIES, where ID is the job ID. Dashes and slashes are separators, so they must be escaped in the
+// ID. Workers of version 0.2.0 do not know this escaping, and treat the escaped text as the ID.
 var (
 	escapeID   = strings.NewReplacer("~", "~7E", "-", "~2D", "/", "~2F")
 	unescapeID = strings.NewReplacer("~7E", "~", "~2D", "-", "~2F", "/")
@@ -32,7 +32,8 @@ var (
 // IDKey returns the key that remembers a job ID.
 func IDKey(queue, id string) string { return queue + IDs + escapeID.Replace(id) }
 
-// NewEntry returns the last part of the key of a job.
+// NewEntry returns the last path element of a job's key. It consists of a timestamp, the job ID, and the number of times that workers
+// have already received the job.
 func NewEntry(at time.Time, id string, deliveries int64) string {
 	return fmt.Sprintf("%016x-%s-%d", uint64(at.UnixNano()), escapeID.Replace(id), deliveries)
 }
@@ -48,8 +49,8 @@ func ParseEntry(entry string) (id string, deliveries int64) {
 	return unescapeID.Replace(parts[1]), deliveries
 }
 
-// TimeOf returns the TIME in the last part of a job's key, which has the form TIME-ID-DELIVERIES. It returns the zero time if entry has
-// another form.
+// TimeOf extracts the time from the last part of a job's key, which has the form TIME-ID-DELIVERIES. For any other text, it returns the
+// zero time.
 func TimeOf(entry string) time.Time {
 	if !IsEntry(entry) {
 		return time.Time{}

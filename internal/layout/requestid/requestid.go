@@ -14,13 +14,15 @@ var ErrReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different reques
 
 const mark = 0x7ffe << 48
 
-// Fingerprint returns a [kv.RequestID.Seq] that contains a hash of the content of a request. A client that sends only one
-// request uses it instead of the sequence number 1. From feature level 4, the store rejects a different fingerprint from the
-// same client with [ErrReused].
+// Fingerprint hashes the content of a request, for use as [kv.RequestID.Seq]. It is meant for client IDs that are used for only one
+// request.
+//
+// A retry has the same hash, but a different request with the same client ID does not. At feature level 4 or higher, the store rejects
+// the different request with [ErrReused].
 func Fingerprint(content []byte) uint64 {
 	sum := sha256.Sum256(content)
 	return mark | binary.BigEndian.Uint64(sum[:])>>16
 }
 
-// IsFingerprint reports whether seq is a result of [Fingerprint].
+// IsFingerprint reports whether the sequence number of a request ID is a hash of the request's content; see [Fingerprint].
 func IsFingerprint(seq uint64) bool { return seq>>48<<48 == mark }

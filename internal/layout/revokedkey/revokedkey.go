@@ -1,5 +1,5 @@
-// Package revokedkey defines the keys that record the revocation of a root token without expiry. These keys are needed because the auth
-// tables cannot distinguish a revoked token from a token that never existed.
+// Package revokedkey defines the keys that record which permanent root tokens were revoked. The auth tables cannot tell this: there, a
+// revoked token looks like one that never existed.
 package revokedkey
 
 import "github.com/concord-kv/concord/kv"

@@ -1,7 +1,8 @@
-// Package schemakey defines the keys that store the schemas from feature level 4 on. A transaction can then change a schema together with
-// its values, and the history can revert both.
+// Package schemakey defines the keys in which schemas are stored, from feature level 4 on. Because a schema is a key, one transaction
+// can change both the schema and the data. An undo can revert both.
 //
-// A put or a single-key deletion of such a key changes the schema. A range deletion removes the key, but leaves the schema in effect.
+// Writing or deleting such a key changes the schema. A range deletion is an exception: it removes the key, but the schema stays in
+// effect.
 package schemakey
 
 import (
@@ -16,7 +17,7 @@ import (
 // the [Mode], followed by the document.
 const Prefix = kv.ReservedPrefix + "schemas/"
 
-// AuditNote is appended to the details of an audit record if the same change is also recorded as a change of a key.
+// AuditNote is appended to the audit record of a schema change if the history of key changes also contains that change.
 const AuditNote = "(see the history)"
 
 // Is reports whether key has the Prefix.
@@ -56,9 +57,9 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits checks the keys of a prefix against the limits that every strict schema imposes. The number and the total size of the keys
-// are limited. A configuration key must not have a lease or TTL. The keys of locks and jobs count towards the size, because the state
-// machine visits all keys of the prefix for each write.
+// CheckLimits checks the extra rules for a prefix with a strict schema. Configuration keys must have no lease or TTL. The number and
+// the total size of the keys are limited, because each write scans the whole prefix. For that reason, the keys of locks and jobs count
+// too.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {

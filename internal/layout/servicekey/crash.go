@@ -19,7 +19,7 @@ const maxCrashReason, maxCrashOutput = 200, 1000
 
 // CrashValue is stored as JSON in a [Crash] key.
 type CrashValue struct {
-	// Instance is the value that the instance's key had before the crash.
+	// Instance is the registration of the service instance, as it was stored before the crash.
 	Instance json.RawMessage `json:"instance"`
 	// Since is the start of the failure, in Unix milliseconds.
 	Since  int64  `json:"since"`
@@ -42,8 +42,8 @@ func (c CrashValue) shortened() CrashValue {
 	return c
 }
 
-// Record returns the transaction that stores c in the crash key of the service instance r. The transaction has no effect if the instance is
-// registered again, or if it is disabled and therefore expected to stop.
+// Record returns a transaction that records the crash c of the service instance r. The transaction does nothing if the instance has
+// registered again. It also does nothing for a disabled instance, which is expected to stop.
 func (c CrashValue) Record(r Ref) kv.Txn {
 	value, _ := json.Marshal(c.shortened()) // never fails for a valid instance
 	return kv.Txn{

@@ -10,8 +10,8 @@ import (
 
 // HealthValue is the health state of a service instance, stored as JSON in a [Health] key.
 //
-// Clients of the first release do not know the [Maintenance] key. For them, the health key of a disabled instance always has
-// the state "down", and has no lease. The other fields then contain the result of the health check.
+// While an instance is disabled, this key has the state "down" and no lease. This is for clients of Concord's first release, which
+// ignore the [Maintenance] key. The real result of the health check is then in CheckState and CheckReason.
 type HealthValue struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"`
@@ -19,7 +19,7 @@ type HealthValue struct {
 	Since int64 `json:"since,omitempty"`
 
 	Disabled bool `json:"disabled,omitempty"`
-	// CheckState is the state that the health check reports while the instance is disabled. It is empty if the instance has no health
+	// CheckState holds the result of the health check while the service instance is disabled. It is empty if the instance has no health
 	// check.
 	CheckState  string `json:"check_state,omitempty"`
 	CheckReason string `json:"check_reason,omitempty"`
@@ -39,8 +39,8 @@ func (h HealthValue) Value() []byte {
 	return value
 }
 
-// Enabled returns the health value that the instance has when it is not disabled: the result of its health check, or the zero value if it
-// has no check.
+// Enabled returns the health that the service instance would have if it were not disabled. This is the result of its health check, or
+// the zero value if it has no check.
 func (h HealthValue) Enabled() HealthValue {
 	if h.Disabled {
 		return HealthValue{State: h.CheckState, Reason: h.CheckReason, Since: h.Since}
@@ -48,8 +48,8 @@ func (h HealthValue) Enabled() HealthValue {
 	return h
 }
 
-// During returns h changed to the value that the health key must have while the service instance is disabled. m describes the maintenance
-// for which the instance is disabled.
+// During returns a copy of h that marks the service instance as down for maintenance. The real result of the health check moves to
+// CheckState and CheckReason.
 func (h HealthValue) During(m MaintenanceValue) HealthValue {
 	h = h.Enabled()
 	return HealthValue{State: "down", Reason: m.Explanation(), Since: h.Since, Disabled: true, CheckState: h.State, CheckReason: h.Reason}
@@ -63,7 +63,8 @@ type MaintenanceValue struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// ParseMaintenance decodes the value of a [Maintenance] key. An invalid value disables the instance without a reason.
+// ParseMaintenance decodes the value of a [Maintenance] key, which marks a service instance as disabled. For an invalid value, the
+// result is empty, but the instance still counts as disabled.
 func ParseMaintenance(value []byte) (m MaintenanceValue) {
 	if json.Unmarshal(value, &m) != nil || len(m.Reason) > MaxReason {
 		return MaintenanceValue{}
@@ -71,7 +72,7 @@ func ParseMaintenance(value []byte) (m MaintenanceValue) {
 	return m
 }
 
-// Explanation returns the text that lists show as the reason of a disabled instance.
+// Explanation returns the text that tells users why a service instance is disabled, in the form "disabled: REASON".
 func (m MaintenanceValue) Explanation() string {
 	if m.Reason == "" {
 		return "disabled"
@@ -97,8 +98,9 @@ func registeredBy(op *kv.Op) (_ Ref, ok bool) {
 	return ref, kind == Instance
 }
 
-// KeepDisabled extends ops so that a disabled instance stays disabled when ops registers it: the result also writes the health key of each
-// such instance. The given operations keep their positions. get returns the current value of a key.
+// KeepDisabled makes sure that a disabled service instance stays disabled when it registers again. It returns a copy of ops that also
+// sets the health of such instances to "down"; see [HealthValue.During]. The given operations keep their positions. The callback reads
+// the current value of a key.
 func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool)) []kv.Op {
 	out := slices.Clone(ops)
 	for i := range ops {
@@ -124,8 +126,8 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 	return out
 }
 
-// maxProtective is the maximum size of a value that [ProtectivePuts] accepts as the state of a service instance. It is enough for an
-// instance of 8 KiB together with the reason and the output of its crash.
+// maxProtective limits the size in bytes of the values that the store still accepts when it is out of space; see [ProtectivePuts]. It
+// is enough for a service instance of 8 KiB, plus the reason and output of its crash.
 const maxProtective = 16 << 10
 
 // ProtectivePuts returns the puts in t if all of them only record the state of service instances, and otherwise nil. A store that

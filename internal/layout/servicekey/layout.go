@@ -36,8 +36,8 @@ const (
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
-	// These suffixes end with healthSuffix for compatibility with clients of Concord's first release. Such a client reads the key as the
-	// health state of an instance that does not exist, and therefore ignores it.
+	// Clients of Concord's first release must ignore these keys, so the suffixes end with "/health". Such a client takes
+	// ID/crash/health for the health of a service instance named "ID/crash". No such instance exists, so the key has no effect.
 	maintenanceSuffix = "/maintenance" + healthSuffix
 	crashSuffix       = "/crash" + healthSuffix
 	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.
@@ -61,10 +61,11 @@ func (r Ref) InstanceKey() []byte { return []byte(Services + r.escaped()) }
 // HealthKey returns the key that stores the health state of the instance.
 func (r Ref) HealthKey() []byte { return append(r.InstanceKey(), healthSuffix...) }
 
-// RetainedKey returns the key that contains a copy of the instance during a mass failure.
+// RetainedKey returns the key for a saved copy of the service instance. The copy exists only during a mass failure, when most instances
+// of the service have failed at once.
 func (r Ref) RetainedKey() []byte { return append(r.InstanceKey(), retainedSuffix...) }
 
-// MaintenanceKey returns the key that exists while the instance is disabled.
+// MaintenanceKey returns the key that marks a service instance as disabled. The key exists only while the instance is disabled.
 func (r Ref) MaintenanceKey() []byte { return append(r.InstanceKey(), maintenanceSuffix...) }
 
 // CrashKey returns the key that exists for some time after the instance has crashed.
@@ -114,8 +115,8 @@ func parseRef(text string) Ref {
 	return unescape(name, id)
 }
 
-// unescape decodes the escaped instance ID from a key. A slash that is not escaped becomes "%2f", which makes the ID invalid. Otherwise two
-// keys would belong to the same instance.
+// unescape decodes an instance ID from a key, where "%2F" stands for a slash. A literal slash deliberately gives an invalid ID.
+// Otherwise the keys "a/b" and "a%2Fb" would name the same instance.
 func unescape(name, id string) Ref {
 	return Ref{name, strings.ReplaceAll(strings.ReplaceAll(id, "/", "%2f"), escapedSlash, "/")}
 }

@@ -15,8 +15,9 @@ import (
 // of such a login.
 const NamePrefix, TokenPrefix = "oidc:", "concord_oidc_"
 
-// Name returns the name of an externally authenticated caller: "oidc:ISSUER:SUBJECT <EMAIL> (KIND INSTANCE)". INSTANCE is the name of a
-// Kubernetes pod, a CI job, or the unverified name of a person. If email or instance is empty, Name omits that part.
+// Name returns the name of a caller that has logged in with a JWT: "oidc:ISSUER:SUBJECT <EMAIL> (KIND INSTANCE)". The part in
+// parentheses names a Kubernetes pod, a CI job or a person. A person's name is not verified. An empty email or instance is omitted,
+// together with its brackets.
 func Name(issuer, subject, email, kind, instance string) string {
 	name := NamePrefix + issuer + ":" + escape(subject)
 	if email != "" {
@@ -28,7 +29,8 @@ func Name(issuer, subject, email, kind, instance string) string {
 	return name
 }
 
-// escape escapes the text of a JWT claim, so that the claim cannot be mistaken for another part of a caller's name; see [Name].
+// escape percent-encodes spaces, "%" and unprintable characters in the value of a JWT claim. [Name] joins several claims with spaces,
+// so an unescaped value could imitate another claim.
 func escape(text string) string {
 	var out strings.Builder
 	for _, r := range text {
@@ -41,8 +43,8 @@ func escape(text string) string {
 	return out.String()
 }
 
-// Account returns the name of a caller without the instance part, such as the pod; see [Name]. All pods of one service account therefore
-// share leases and limits.
+// Account removes the pod or CI job from a caller's [Name]. For example, "oidc:k8s:web (pod web-1)" becomes "oidc:k8s:web". All pods of
+// one service account therefore share leases and limits.
 func Account(name string) string {
 	if strings.HasPrefix(name, NamePrefix) {
 		name, _, _ = strings.Cut(name, " (")
@@ -73,8 +75,8 @@ func IsExternal(c *kv.Caller) bool {
 	return c.AuthRevision == 0 && strings.HasPrefix(c.User, NamePrefix)
 }
 
-// UserName returns the name of a user in the history and in reports. A name that could be that of another kind of caller
-// gets the prefix "user:". Otherwise the user "token:admin" could act under the verified name of that token.
+// UserName returns a user's name as the history and reports show it. It adds "user:" to names that start with "token:", "oidc:" or
+// "user:". Otherwise a user called "token:admin" would look like the token admin.
 func UserName(name string) string {
 	switch name[:strings.Index(name, ":")+1] {
 	case "token:", "user:", NamePrefix:
@@ -83,7 +85,7 @@ func UserName(name string) string {
 	return name
 }
 
-// AuthorName returns the name of any caller in the history and in reports, or "" if c is nil or anonymous.
+// AuthorName returns the name under which a caller appears in the history and in reports. It returns "" if c is nil or anonymous.
 func AuthorName(c *kv.Caller) string {
 	switch {
 	case c == nil:

@@ -1,5 +1,5 @@
-// Package trust describes logins with external identities: trusted issuers, rules from claims to roles, and the names of
-// the callers. Package oidc verifies the JWTs.
+// Package trust defines the data for logins with external identities: the trusted issuers, the rules that map JWT claims to roles, and
+// the names of callers. Package oidc verifies the JWTs.
 package trust
 
 import (
@@ -24,8 +24,8 @@ const (
 	maxText, maxCABytes, maxRuleEntries = 512, 32 << 10, 16
 )
 
-// DefaultTTL returns the lifetime of a login if its rule sets no lifetime. A login from a browser lasts a working day, because a person
-// cannot renew it.
+// DefaultTTL returns the lifetime of a login whose login rule sets none. A browser login gets a whole working day, because it cannot be
+// renewed.
 func DefaultTTL(browser bool) time.Duration {
 	if browser {
 		return 8 * time.Hour
@@ -68,7 +68,8 @@ type Rule struct {
 	// Claims contains conditions of the form CLAIM=PATTERN.
 	Claims, Roles []string
 	TTL           time.Duration
-	// Serial is the number by which logins refer to the rule. If the rule gets a new number, its existing logins end.
+	// Serial identifies the rule. Each login stores the serial numbers of the rules that it matched. Changing Serial therefore ends all
+	// logins that used this rule.
 	Serial uint64
 }
 
@@ -89,8 +90,8 @@ type Login struct {
 type CurrentLogin struct {
 	Token kv.TokenID
 	Name  string
-	// Rules contains the names of the rules (see [Rule]) that the JWT of the login has matched. Root is true if one of them grants the role
-	// root.
+	// Rules names the login rules that the caller's JWT has matched; see [Rule]. Root is true if one of these rules grants the root
+	// role.
 	Rules []string
 	Root  bool
 	// Deadline is the end of the login, in milliseconds since 1970.

@@ -55,9 +55,9 @@ func WithToken(ctx context.Context, secret string) context.Context {
 	return kv.WithTokenID(ctx, id)
 }
 
-// Caller returns the client that makes the request in ctx. It returns nil if the request comes from
-// the program that embeds this member. An access token in ctx is looked up even if authentication
-// is off on this member, because another member may already have enabled authentication.
+// Caller identifies the client of the request in ctx. It returns nil for a request from the application that embeds this member.
+//
+// Caller looks up the request's access token even while authentication is off. Another member may already have enabled authentication.
 func (a *Access) Caller(ctx context.Context) *kv.Caller {
 	c := kv.CallerOf(ctx)
 	switch {
@@ -70,8 +70,8 @@ func (a *Access) Caller(ctx context.Context) *kv.Caller {
 	return c
 }
 
-// tokenCaller returns the owner of the access token in ctx. If the token is invalid, it returns c,
-// a caller without permissions.
+// tokenCaller returns the caller that the access token in ctx authenticates. If the token is missing or invalid, it returns the
+// fallback c, which has no permissions.
 func (a *Access) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 	if id := kv.TokenIDOf(ctx); id != nil {
 		if found, err := a.TokenCaller(ctx, *id); err == nil {
@@ -87,10 +87,9 @@ func (a *Access) usesToken(ctx context.Context, id kv.TokenID) bool {
 	return c != nil && c.Token == id.Mark()
 }
 
-// Authorize implements [kv.Authorizer]. For the rights to manage the cluster and to create backups,
-// Authorize first waits until this member has applied all acknowledged changes. It waits at most
-// one election timeout, and then uses the permissions that this member knows. Backups therefore
-// remain possible when no majority is reachable.
+// Authorize implements [kv.Authorizer]. Cluster management and backups need up-to-date permissions, so for these rights it first waits
+// for this member to catch up. After one election timeout, it falls back to the local permissions. Backups thus remain possible without
+// a quorum.
 func (a *Access) Authorize(ctx context.Context, r kv.Right) error {
 	err := a.CheckRight(ctx, r)
 	if err != nil {

@@ -76,10 +76,11 @@ func (a *Access) checkRootRemains(ctx context.Context, id kv.TokenID) error {
 	return nil
 }
 
-// recordRevocation records the revocation of a root token that never expires, by writing the key [revokedkey.Of]. It does
-// nothing for other tokens, or if the caller may not revoke the token. It must run before the revocation, because a crash
-// could otherwise leave a revoked token without the key. Writing the key early is safe: it has no effect while the token
-// exists.
+// recordRevocation writes a marker key to remember that a non-expiring root token was revoked; see [revokedkey.Of]. It does nothing for
+// other tokens, or if the caller is not root.
+//
+// Call it before revoking the token, so that a crash cannot leave a revoked token without a marker. The marker has no effect while the
+// token still exists.
 func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	var permitted bool
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {

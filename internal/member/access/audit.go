@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
-// Audit implements [wiring.Access]. It ignores a failure to record the action, because an operator needs these
-// actions most during an outage.
+// Audit records an operator's action in the history; see [wiring.Access]. It ignores errors, because the action must also work during
+// an outage, when operators need it most.
 func (a *Access) Audit(ctx context.Context, action, target, details string) {
 	if m := a.host.Machine; m.ClusterLevel() >= machine.Level4 && m.History().Enabled {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

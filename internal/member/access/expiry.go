@@ -10,16 +10,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Expired reports whether an access token or external login has expired according to the wall clock of this machine. mark
-// identifies the token; see [kv.TokenID.Mark]. An expired token can still exist in the state machine, which uses the cluster
-// time, because the cluster time stops while the cluster is down.
+// Expired reports whether an access token or external login has expired according to the local wall clock. Such a token can still
+// exist, because the cluster time stops while the cluster is down. The last argument is the token's short ID; see [kv.TokenID.Mark].
 func Expired(m *machine.Machine, mark uint64) bool {
 	deadline := m.WallDeadline(mark)
 	return deadline != 0 && m.AuthTables().Enabled() && time.Now().UnixMilli() >= deadline
 }
 
-// ignoredDowntime is the longest downtime that withRealExpiry ignores. Small differences between clocks would otherwise change
-// the reported expiry at each request.
+// ignoredDowntime is a tolerance: withRealExpiry corrects a token's expiry time only if it is wrong by more than this. Otherwise small
+// clock differences would change the reported expiry at each request.
 const ignoredDowntime = 10 * time.Second
 
 // withRealExpiry corrects the field Expires of the tokens, so that it matches their wall-clock deadline. Expires is in cluster
@@ -49,8 +48,8 @@ func (a *Access) ExpiredTokens(ctx context.Context) ([]auth.ExpiredToken, error)
 	return slices.DeleteFunc(slices.Clone(t.ExpiredTokens()), isOld), nil
 }
 
-// findCaller returns the owner of a token, and whether the token should be renewed. A login token must be valid both in the
-// state machine and by the clock of this machine.
+// findCaller returns the owner of a token, and whether the token should be renewed. It rejects a login token that has expired according
+// to the local wall clock, even if the state machine still accepts it.
 func (a *Access) findCaller(id kv.TokenID) (c kv.Caller, renew, ok bool) {
 	now := time.Now()
 	c, renew, ok = a.host.Machine.TokenCaller(id, auth.Hour(now))

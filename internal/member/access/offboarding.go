@@ -54,8 +54,8 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", r.Who)
 }
 
-// planOffboarding returns the actions for one iteration of the loop in Offboard. The text outcome is added to error messages,
-// and tells the user whether earlier iterations have already changed something.
+// planOffboarding returns the next steps for revoking someone's credentials. Offboard calls it repeatedly. The string "outcome" is
+// added to error messages, to tell the user whether earlier steps have changed anything.
 func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wiring.Offboarding, outcome string) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
 		o.Caller = s
@@ -79,8 +79,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
-	// A credential is considered old if the audit log shows no recent creation or change of it. Do not rely on that if the audit log is
-	// incomplete, because someone who has stolen a credential may have erased the record.
+	// A credential counts as old, and is kept, if the audit log shows no recent change to it. Fail if the log has a gap, because an
+	// attacker may have erased the record of such a change.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),
@@ -100,8 +100,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 	return steps, err
 }
 
-// changingActions lists the actions in the audit log that create a credential or let other people use it. Each value is the
-// prefix of the name of such a credential, for example "token:".
+// changingActions contains the audit log actions that create a credential or change who can use it. It maps each action to the name
+// prefix for this kind of credential, such as "token:".
 var changingActions = map[string]string{
 	"token create": "token:", "user add": "user:", "user passwd": "user:", "rule set": "rule:", "issuer set": "issuer:",
 }

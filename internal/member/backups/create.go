@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Write writes a backup of all acknowledged data to w for the caller in ctx, and reports it to the observers.
+// Write writes a backup of all acknowledged data to w. ctx identifies the client that requests the backup. The member's observers are
+// told the result.
 func (h *Host) Write(ctx context.Context, w io.Writer) error {
 	c := h.Events.Begin(ctx, new(events.Call), observe.OpSnapshot)
 	start := time.Now()

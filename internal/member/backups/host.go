@@ -30,8 +30,8 @@ type Host struct {
 	Events    *events.Events
 
 	Authorize func(context.Context, kv.Right) error
-	// DataBarrier is like Barrier, but also fails while the members have different data and it is unknown whose data is
-	// correct.
+	// Barrier waits until this member's state is recent enough for the given read level. DataBarrier does the same. It then fails if
+	// the voters have different data, and it is unknown whose data is correct.
 	Barrier, DataBarrier func(context.Context, kv.ReadLevel) error
 	Overview             func(context.Context) (kv.Overview, error)
 	Propose              func(ctx context.Context, encode func([]byte) []byte) error
@@ -115,11 +115,10 @@ func (r snapshotReleaser) Write(b []byte) (int, error) {
 	return r.w.Write(b)
 }
 
-// CheckSpace returns an error if further files in dir would use disk space that the member needs.
+// CheckSpace returns an error if the backup directory dir shares a disk with the member's data, and that disk is nearly full.
 func (h *Host) CheckSpace(dir string) error {
-	// Assume that both directories are on the same disk if they have the same free space. Comparing device numbers would not
-	// work, because subvolumes that share their space have different numbers. maxDifference is the tolerance for data that is
-	// written between the two measurements.
+	// Assume that dir and the data directory share a disk if their free space differs by at most maxDifference. This tolerance covers
+	// writes between the two measurements. Device numbers are no help, because subvolumes of one disk have different numbers.
 	const maxDifference, margin = 16 << 20, 64 << 20
 	own := stats.DiskFree(h.Dir)
 	other := stats.DiskFree(dir)

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Scheduler is the part of a program that creates scheduled backups. A program that only embeds a member has none.
-// Its methods are safe for concurrent use.
+// Scheduler creates scheduled backups. It is not available if the member is embedded in another program. Its methods are safe for
+// concurrent use.
 type Scheduler interface {
 	// Prepare applies the change c to the backup schedule old, tests the backup destination, and returns the new schedule.
 	Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error)
@@ -20,7 +20,7 @@ type Scheduler interface {
 
 var _ kv.BackupScheduler = (*Host)(nil)
 
-// SetScheduler registers the scheduler of this program. The backup schedule can be changed only after this call.
+// SetScheduler sets the component that creates scheduled backups. The backup schedule can be changed only after this call.
 func (h *Host) SetScheduler(s Scheduler) { h.scheduler.Store(&s) }
 
 // AppliedSchedule returns the schedule in the local state, and a channel that is closed when it may have changed.

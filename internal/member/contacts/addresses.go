@@ -68,8 +68,8 @@ func machineIPs() (ips []netip.Addr) {
 	return ips
 }
 
-// Addresses contains the current addresses of this member, and the addresses of other members that the
-// local member list may lack. All methods are safe for concurrent use.
+// Addresses tracks the current addresses of this member and of its peers. They can be newer than those in the local member list. All
+// methods are safe for concurrent use.
 type Addresses struct {
 	// Set by NewAddresses, then read only.
 	configured kv.Member
@@ -138,8 +138,8 @@ func (a *Addresses) Announced(id kv.MemberID) []string {
 	return a.announced[id].Addrs
 }
 
-// Listed returns the peer addresses from the member list that another member has sent. It returns nil unless that list is from
-// a log index greater than applied. The caller must not change the result.
+// Listed returns the peer addresses from a member list that another member has sent. It returns nil unless that list is newer than the
+// local state. Pass the applied index of the local state. The caller must not change the result.
 func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -149,8 +149,7 @@ func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	return a.listed
 }
 
-// learn records the peer addresses that another member of this cluster has sent. The parameter other is the [Card] (self-description) of
-// that member, and the parameter own is the Card of this member.
+// learn records the peer addresses that another member of this cluster has sent. The arguments describe this member and the sender.
 func (a *Addresses) learn(own, other *Card) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -174,9 +173,9 @@ func (a *Addresses) learn(own, other *Card) {
 			changed = changed || !slices.Equal(next.Addrs, old.Addrs)
 		}
 	}
-	// The other member may have stored a wrong address for this member. It can come from a process on a copy of this member's
-	// data, or from a run before the data directory was replaced by an older one. Raise the counters Start and Change above
-	// those of the wrong announcement, so that the other member accepts the right address as newer.
+	// The peer may have a wrong address for this member, if this member's data directory was copied or rolled back. Peers keep the
+	// address with the highest version, which is the pair (Start, Change). So give the correct address a higher version than the wrong
+	// one.
 	known := other.Announced[own.Member]
 	isWrong := len(known.Addrs) > 0 && !slices.Equal(known.Addrs, a.own.Addrs)
 	if isWrong && !a.own.newerThan(known) {

@@ -1,7 +1,8 @@
-// Package contacts lets members exchange a description of themselves, a [Card], outside of Raft. With cards, a member can
-// announce a new address while there is no leader. It can also detect that a disaster recovery has split its cluster into two
-// clusters with separate data, which this package calls histories. No cards are exchanged if all members are connected and the
-// cluster was never recovered.
+// Package contacts lets members exchange descriptions of themselves ([Card]) outside of Raft. Members thus learn new addresses even
+// without a leader. They also notice if a disaster recovery has split the cluster in two. In this package, a "history" is one part of
+// such a split cluster.
+//
+// Nothing is sent if all members are connected and the cluster was never recovered.
 package contacts
 
 import (
@@ -39,13 +40,13 @@ type Card struct {
 	Announced map[kv.MemberID]Announcement `json:"announced,omitempty"`
 
 	Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
-	// Others lists the members that a disaster recovery has separated from this member's cluster. It contains only those that
-	// have responded directly to this member.
+	// Others lists former members that run separately from this cluster since a disaster recovery. The sender lists only those that it
+	// has reached itself.
 	Others []memberfile.Other `json:"others,omitempty"`
 	// Leader is true if the member has a leader.
 	Leader bool `json:"leader,omitempty"`
-	// Decided is the time that has passed since an operator resolved a conflict in favor of this member's data. It is 0 if
-	// that has not happened recently.
+	// Decided says how long ago an operator chose to keep this member's data, to end a conflict between two clusters. It is 0 if there
+	// was no recent choice.
 	Decided time.Duration `json:"decided,omitempty"`
 }
 
@@ -65,7 +66,7 @@ type Host struct {
 	Call func(ctx context.Context, addr string, own *Card) (*Card, error)
 	// PeerAddrs returns all known addresses of a member.
 	PeerAddrs func(kv.Member) []string
-	// Discovered returns the addresses of the processes that have a cluster, but are not in the member list.
+	// Discovered returns the addresses of discovered processes that belong to some cluster, but are not in the local member list.
 	Discovered func() []string
 	// Copies returns the addresses of the known processes that run on a copy of this member's data directory. Copied is called
 	// when such a process is found.
@@ -73,7 +74,7 @@ type Host struct {
 	Copied func(name string, addrs []string)
 }
 
-// slowRounds is the longest time between two calls of [Exchange.Round], in units of [Host.Interval].
+// slowRounds * [Host.Interval] is the longest time between two calls of [Exchange.Round].
 const slowRounds = 5
 
 // Exchange sends this member's [Card] to other members, and receives theirs. All methods are safe for concurrent use.
@@ -139,7 +140,8 @@ func (e *Exchange) Run(ctx context.Context) {
 	}
 }
 
-// Round contacts each address that [Exchange.targets] returns once, to exchange a [Card]. It waits until all calls have ended.
+// Round exchanges self-descriptions ([Card]) with other processes. It calls all addresses in [Exchange.targets] concurrently, and waits
+// until the calls have ended.
 func (e *Exchange) Round(ctx context.Context) {
 	members := e.host.Machine.Members()
 	e.host.Addresses.followMachine(members)
@@ -191,8 +193,8 @@ func overlap[T comparable](a, b []T) bool {
 	return slices.ContainsFunc(a, func(v T) bool { return slices.Contains(b, v) })
 }
 
-// Contact exchanges cards with the process at addr. It reports whether a disaster recovery has separated that process from
-// this member's cluster.
+// Contact sends a description of this member (a [Card]) to the process at addr, and receives one in return. It reports whether a
+// disaster recovery has separated that process from this cluster.
 func (e *Exchange) Contact(ctx context.Context, addr string) (otherHistory bool) {
 	other, err := e.host.Call(ctx, addr, e.card())
 	return err == nil && e.receive(other)
@@ -224,8 +226,8 @@ func (e *Exchange) card() *Card {
 	return c
 }
 
-// receive handles the card of another process. It reports whether a disaster recovery has separated that process from this
-// member's cluster.
+// receive handles the self-description ([Card]) that another process has sent. It reports whether a disaster recovery has separated
+// that process from this member's cluster.
 func (e *Exchange) receive(other *Card) (otherHistory bool) {
 	h := &e.host
 	isRelated := overlap(e.Lineage(), memberfile.Lineage(uint64(other.Cluster), other.Recoveries))

@@ -17,19 +17,20 @@ import (
 )
 
 const (
-	// otherExpiry is how long this member still reports a member of another history (see [Histories]) after that member has
-	// stopped responding. The limit does not apply if this member rejects writes because of that member.
+	// otherExpiry applies after a disaster recovery has split the cluster in two; see [Histories]. A member of the other cluster is no
+	// longer reported once it has been silent for this long. There is no such expiry while the local member rejects writes because of
+	// the split.
 	otherExpiry = 10 * time.Minute
 	maxOthers   = 64
 
-	// neighbourRounds is how long this member remembers the last [Card] (self-description) that another member of the same cluster has
-	// sent. The unit is [HistoriesConfig.Interval].
+	// neighbourRounds is how long the status message ([Card]) of another member of this cluster is kept. The unit is
+	// [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
-	// decisionRounds is how long a member announces that an operator has resolved a conflict between clusters in favor of this member's
-	// cluster; see [Card.Decided]. The unit is [HistoriesConfig.Interval].
+	// decisionRounds * [HistoriesConfig.Interval] is how long a member announces [Card.Decided]. That field says that the cluster was
+	// split, and that an operator has chosen to keep this member's part.
 	decisionRounds = 12 * slowRounds
-	// silentRounds is how many consecutive attempts to contact a member of a conflicting cluster (see [Histories]) must fail before
-	// that member counts as gone. It is more than 1, because a running member can also miss a single request.
+	// silentRounds applies after a disaster recovery has split a cluster in two; see [Histories]. A member of the other cluster counts
+	// as gone after this many failed requests in a row. One is not enough, because a running member can also miss a request.
 	silentRounds = 4
 )
 
@@ -52,19 +53,23 @@ type HistoriesConfig struct {
 // see [Histories].
 type Conflict struct {
 	Found string
-	// Reject is true if this member must reject writes. This is the case if its cluster was created by a disaster recovery,
-	// and another cluster with the same origin has had a leader.
+	// Reject is true if this member must reject writes. This happens if its cluster comes from a disaster recovery, and another part of
+	// the original cluster has also had a leader.
 	Reject bool
 	// BothRecovered is true if this cluster and a conflicting one were created by separate disaster recoveries.
 	BothRecovered bool
-	// KeepIgnored is true if the member runs with the option to keep its data ([HistoriesConfig.Keep]), but the option has no effect
-	// on this conflict between clusters.
+	// KeepIgnored is true if the option to keep this member's data ([HistoriesConfig.Keep]) is set, but has no effect. The option
+	// counts only if the operator sets it after the conflict between the clusters was detected.
 	KeepIgnored bool
 }
 
-// Histories detects that a disaster recovery has split a cluster. After a recovery, the original cluster may still run beside
-// the recovered one; each of these clusters is called a history. Only an operator can choose which history to keep, because a
-// member cannot tell a real failover from a recovery test during a network partition. All methods are safe for concurrent use.
+// Histories detects that the original cluster still runs beside a cluster that was recovered from its data. Each of the two clusters is
+// called a history.
+//
+// An operator must choose which one to keep. A member cannot know whether the recovery was a real failover, or only a test during a
+// network partition.
+//
+// All methods are safe for concurrent use.
 type Histories struct {
 	cfg      HistoriesConfig
 	conflict atomic.Pointer[Conflict]
@@ -83,20 +88,21 @@ type other struct {
 	memberfile.Other
 	last time.Time // the time of its last card, or the start of this process
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
-	// abandoned is true if this member of a conflicting cluster is to be forgotten as soon as it stops responding. It is set
-	// when an operator chooses to keep the data of the local cluster, or discards the data of a member of the conflicting cluster. It
-	// applies only if the member has not reported a leader since that decision.
+	// abandoned is true if an operator has given up the other cluster, to which this peer belongs. The operator has chosen to keep the
+	// local data, or has discarded a member's data in the other cluster. The peer is then forgotten once it stops responding. If the
+	// peer reports a leader again, abandoned is reset.
 	abandoned bool
 	missed    int // rounds since its last card
 }
 
-// neighbour contains the last card that was received from another member of this member's own cluster.
+// neighbour contains the latest self-description ([Card]) of another member of the same cluster.
 type neighbour struct {
 	*Card
 	at time.Time
 }
 
-// NewHistories returns a Histories that continues from the state that an earlier run of the member has saved.
+// NewHistories returns a tracker for disaster recoveries, and for the conflicts between clusters that they cause. The second argument
+// is the state that the member saved in its previous run.
 func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 	h := &Histories{
 		cfg: cfg, recoveries: saved.Recoveries, saved: saved, others: map[kv.MemberID]*other{}, neighbours: map[kv.MemberID]neighbour{},
@@ -140,16 +146,15 @@ func (h *Histories) Sender() Sender {
 	return s
 }
 
-// Excludes reports whether a disaster recovery has put this member and the sender s of a request into separate clusters. members is
-// the current member list.
+// Excludes reports whether the sender of a request no longer belongs to this cluster because of a disaster recovery. The second
+// argument is the current member list.
 func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	all := h.Recoveries()
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// The sender does not know of the last disaster recovery. There are three possible senders. The first is the old process of the
-	// member whose data the recovery has used. The second is a member that the recovery has removed. The third is a current member that
-	// has not learned of the recovery yet. Accept only the third.
+	// The sender does not know of the last disaster recovery. Accept it only if it is a current member that lags behind. The member on
+	// which the recovery ran must know of it. So a sender with that member's ID is an old process, and is excluded.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
@@ -161,7 +166,7 @@ func recovered(all []memberfile.Recovery, id kv.MemberID) bool {
 	return slices.ContainsFunc(all, func(r memberfile.Recovery) bool { return kv.MemberID(r.Member) == id })
 }
 
-// relation is the result of comparing the disaster recoveries that the clusters of two members have gone through.
+// relation says whether a disaster recovery has put two members into separate clusters.
 type relation uint8
 
 const (
@@ -199,8 +204,8 @@ func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
 	return differs, mine, theirs
 }
 
-// observe compares the [Card] c of another process with this member's card own. It records whether the process belongs to this
-// cluster, or to one that a disaster recovery has split from it.
+// observe compares this member's self-description (own) with that of another process (c). It records whether both are in the same
+// cluster, or whether a disaster recovery has separated them.
 func (h *Histories) observe(own, c *Card) relation {
 	r, mine, theirs := compare(own, c)
 	h.mu.Lock()
@@ -253,8 +258,10 @@ func (h *Histories) Rejoins(addrs []string) {
 	h.update()
 }
 
-// forget removes the members with one of the given addresses from the known members of conflicting clusters. If it removes any, the
-// remaining ones are also forgotten once they stop responding. Otherwise a destroyed machine would prolong the conflict.
+// forget removes the members with the given addresses from h.others, the known members of conflicting clusters.
+//
+// If it removes any, the conflict between the clusters counts as decided. From then on, members that stop responding are removed from
+// h.others too. Otherwise a destroyed machine would keep the conflict open.
 func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
@@ -263,16 +270,16 @@ func (h *Histories) forget(addrs []string) {
 	}
 }
 
-// abandon records that an operator has resolved a conflict between clusters in favor of this member's cluster. The parameter decided is
-// the time of that decision. The members of the other clusters are marked, so that they are forgotten once they stop responding. Members
-// that have reported a leader after the decision are not marked.
+// abandon is called after an operator has chosen this cluster over its duplicates. The argument is the time of that decision. Members
+// of the duplicates will be forgotten once they stop responding, unless they have reported a leader after the decision.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
 		o.abandoned = o.abandoned || !o.led.After(decided)
 	}
 }
 
-// describe sets the fields of this member's card c that describe its recoveries and the conflicts that it knows.
+// describe fills in part of c, the status message that this member sends to its peers. It adds the past disaster recoveries, and the
+// known conflicts with other clusters.
 func (h *Histories) describe(c *Card) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -290,8 +297,8 @@ func (h *Histories) ownOthers() (all []memberfile.Other) {
 	return all
 }
 
-// allOthers returns the known members of the clusters that a disaster recovery has split from this one: those that have responded to
-// this member, and those that other members of this cluster have reported.
+// allOthers returns the members that a disaster recovery has separated from this cluster. It includes those that this member has found,
+// and those that its peers have reported.
 func (h *Histories) allOthers() []memberfile.Other {
 	all := h.ownOthers()
 	for _, id := range slices.Sorted(maps.Keys(h.neighbours)) {
@@ -300,7 +307,8 @@ func (h *Histories) allOthers() []memberfile.Other {
 	return all
 }
 
-// targets returns the addresses at which members may run that a disaster recovery has separated from this cluster.
+// targets returns the addresses of former members that a disaster recovery has separated from this cluster. These members may still be
+// running.
 func (h *Histories) targets() (addrs []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -350,9 +358,8 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// Record whether the options Rejoin and Keep may resolve the conflict between clusters at the next start. An option may do so only
-	// if the member is currently running without it. Otherwise an option that an operator has set earlier and forgotten would discard or
-	// keep the data at an ordinary restart.
+	// To resolve a conflict between two clusters, an operator restarts the member with the option Rejoin or Keep. An option that is
+	// already set now may just be a forgotten setting. So it must not resolve the conflict at the next start.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

@@ -135,8 +135,8 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	return all, ctx.Err()
 }
 
-// merge copies the events and problems that the member m has recorded into the combined diagnosis, the parameter all. It converts their
-// times to the clock of this member.
+// merge adds the events and problems that the member m has reported to the diagnosis of the whole cluster. It converts their timestamps
+// from m's clock to the local clock.
 func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Duration) {
 	offset := cmp.Or(m.Clock, new(time.Duration)).Milliseconds()
 	event := func(at int64, text string) {
@@ -167,8 +167,8 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 	all.Files = append(all.Files, r.Files...)
 }
 
-// inRetrospect returns the description and the advice for a problem that has ended. For a member that was down, it uses the
-// details from the first measurement, because the last measurement describes only the return of the member.
+// inRetrospect returns the description and the advice for a problem that has ended. For a member outage, it uses the details recorded
+// when the outage began. The latest details would only describe how the member came back.
 func (e *episode) inRetrospect() (problem, next string) {
 	if e.Kind != "member_down" {
 		return e.Problem, cmp.Or(e.FirstNext, e.Next)

@@ -56,7 +56,8 @@ type Doctor struct {
 	server atomic.Pointer[wiring.Examinations]
 	// runs is true once Run has started. Before that, the Doctor must not connect to the ports of other members to test them.
 	runs atomic.Bool
-	// timerDelay is the result of [starvation] for the recent timers.
+	// timerDelay is 0 unless the process lacks CPU time. It is then the longest recent delay of a timer, in nanoseconds; see
+	// [starvation].
 	timerDelay atomic.Int64
 
 	mu      sync.Mutex
@@ -169,8 +170,8 @@ var minStreak = map[string]int{
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3,
 }
 
-// confirmed takes the problems that one measurement has found. It returns those that enough consecutive measurements have found;
-// minStreak contains the required number for each kind of problem.
+// confirmed filters out short-lived problems. Pass it the problems that the latest measurement has found. A problem is returned only
+// after it has appeared in minStreak[kind] measurements in a row.
 func (s *streaks) confirmed(found []kv.Finding) []kv.Finding {
 	before := *s
 	*s = streaks{}
@@ -207,9 +208,9 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	}
 }
 
-// lingering wraps a diagnostic check, the function examine. The wrapper keeps reporting an unreachable member or a bad connection for
-// some time ([wiring.Linger]) after the check has last detected it. The reason is that packet loss shows in only some measurements. In
-// such a repeated [kv.Finding], the field Ended is the time of the last detection.
+// lingering wraps a diagnostic check, so that connection problems are still reported for [wiring.Linger] after their last detection.
+// This is needed because packet loss shows up in only some measurements. In a repeated report, [kv.Finding.Ended] is the time of the
+// last detection.
 func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
 	type measurement struct {
 		kv.Finding

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A [Record] stores the warnings and errors that the member logs, and no other log messages. The following lists of message
-// prefixes define the exceptions to this rule.
+// By default, a [Record] stores only the log messages that are warnings or errors. These lists contain the exceptions, as message
+// prefixes.
 var (
 	// recorded contains the prefixes of the log messages that a [Record] stores although they are neither warnings nor errors.
 	recorded = []string{"member starts", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed"}
@@ -20,7 +20,8 @@ var (
 	ignored = []string{"slow request", "a write violates", "a function that observes"}
 )
 
-// Logger returns a logger that writes to next, records events, and adds the names of members to their IDs.
+// Logger wraps the given logger. The wrapper also stores logged events in r. If a log line contains a member ID, the wrapper adds the
+// member's name.
 func (r *Record) Logger(next *slog.Logger) *slog.Logger {
 	return slog.New(handler{Handler: next.Handler(), record: r})
 }
@@ -72,8 +73,8 @@ func (r *Record) nameOf(id string) string {
 	return r.names[id]
 }
 
-// setMembers stores the names of the members, and inserts them into earlier events. The log handler needs this copy, because
-// its caller may hold the lock of the member list.
+// setMembers stores a copy of the member names for the log handler. The handler cannot read the member list itself, because the code
+// that logs may hold the list's lock. setMembers also replaces member IDs by names in the events recorded so far.
 func (r *Record) setMembers(members []kv.Member) {
 	names := map[string]string{}
 	var pairs []string

@@ -142,9 +142,10 @@ func (d *Doctor) lackOfCPU() (_ kv.Condition, lacks bool) {
 	return kv.Condition{Name: "cpu", Minor: true, Reason: reason, Next: cpuAdvice}, delay > 0
 }
 
-// starvation detects a lack of CPU time from the delays with which recent timers have fired. It returns the longest delay if
-// the delays could explain a disk write or a network round trip of 100 ms, and otherwise 0. Shorter delays than 100 ms can be
-// sufficient, because such an operation waits for the CPU several times.
+// starvation detects a lack of CPU time, given how late recent timers have fired. It returns the longest delay if the delays could
+// explain a disk write or a round trip of 100 ms. Otherwise it returns 0.
+//
+// Many shorter delays are enough, because such an operation waits for the CPU several times.
 func starvation(delays []time.Duration) time.Duration {
 	const late, minLate, paused = 30 * time.Millisecond, 8, time.Second
 	count := 0

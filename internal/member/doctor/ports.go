@@ -19,8 +19,8 @@ import (
 // ports connects to the ports of the other members.
 type ports struct {
 	*Doctor
-	// opened contains the kinds of ports, such as the client port, that were reachable on at least one member. If a kind was
-	// never reachable on any member, a firewall may block it on purpose.
+	// opened is the set of port types, such as the client port, that were reachable on at least one member. If a type was never
+	// reachable anywhere, a firewall may be blocking it on purpose.
 	opened sync.Map
 }
 
@@ -120,8 +120,8 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	return nil
 }
 
-// closedToNewConnections tests whether the peer ports accept new connections. It tests only the members whose status is missing in the
-// overview o. A firewall can block new connections but allow established ones, so that the problem is hidden until a member restarts.
+// closedToNewConnections finds members that are still connected, but whose peer port accepts no new connections. A firewall can cause
+// this, and the problem would stay hidden until a restart. Only members without a status report in o are tested.
 func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []kv.Finding {
 	if !d.runs.Load() || d.host.Transport == nil {
 		return nil
@@ -151,7 +151,7 @@ func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []k
 	return slices.Concat(found...)
 }
 
-// sharesAddress reports whether another member can accept the connections to a client address of m, as with a load balancer.
+// sharesAddress reports whether m and another member advertise the same client address, for example that of a load balancer.
 func (p *ports) sharesAddress(m kv.Member) bool {
 	return slices.ContainsFunc(p.host.Machine.Members(), func(other kv.Member) bool {
 		return other.ID != m.ID && slices.ContainsFunc(other.ClientAddrs, func(addr string) bool { return slices.Contains(m.ClientAddrs, addr) })

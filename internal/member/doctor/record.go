@@ -27,14 +27,14 @@ type history struct {
 	Slow     []kv.SlowRequest  `json:"slow_requests"`
 }
 
-// episode describes one period during which a problem existed. It contains the latest finding about the problem, and also the
-// texts of the first finding, because the latest one may already describe the recovery from the problem.
+// episode describes one period during which a problem existed. It embeds the latest report of the problem. It also keeps the texts of
+// the first report, because the latest one may describe only how the problem ended.
 type episode struct {
 	kv.Finding
 	FirstProblem string `json:"first_problem,omitempty"`
 	FirstNext    string `json:"first_next,omitempty"`
-	// Quiet is the time at which the measurements stopped finding the problem, in milliseconds since 1970. The problem is still reported
-	// as current for some time after that; see [wiring.Linger]. Quiet is 0 while the measurements find the problem.
+	// Quiet is the time since which the problem has no longer been detected, in Unix milliseconds. It is 0 while the problem is still
+	// detected. Reports keep showing the problem for some time afterwards; see [wiring.Linger].
 	Quiet int64 `json:"quiet_ms,omitempty"`
 }
 
@@ -44,8 +44,8 @@ type Record struct {
 	history history
 	names   map[string]string // of the members, by ID
 	changed bool
-	// started is the time at which this process has first called [Record.lock]. The field checked is the time of the latest
-	// call. Only the field checked contains a reading of the monotonic clock.
+	// These are the times of the first and of the latest call of [Record.lock]. The first is in Unix milliseconds. The latest includes
+	// a monotonic clock reading, to detect jumps of the wall clock.
 	started int64
 	checked time.Time
 }
@@ -74,9 +74,8 @@ func (r *Record) lock() int64 {
 	return t.UnixMilli()
 }
 
-// followClock corrects the recorded times after the system clock has jumped. The parameter step is the size of the jump in milliseconds.
-// Only the times that this process has recorded are shifted. Times that were recorded with a wrong clock thereby become right when the
-// clock is corrected.
+// followClock is called after the system clock has jumped by the given number of milliseconds. It shifts the times that this process
+// has recorded by the same amount. Correcting a wrong clock thus also corrects these times.
 func (r *Record) followClock(step int64) {
 	move := func(times ...*int64) {
 		for _, t := range times {
@@ -107,8 +106,8 @@ func appendBounded[T any](all []T, limit int, more ...T) []T {
 	return slices.Delete(all, 0, max(0, len(all)-limit))
 }
 
-// addEvent records an event. If the parameter repeats is true and the same message has already occurred often, the new event overwrites
-// the latest event with that message. A flood of warnings would otherwise displace the event that shows their cause.
+// addEvent records an event. Pass true as the last argument for a message that can repeat often. Only a few recent events with that
+// message are then kept. Otherwise, a flood of warnings could push out the event that shows their cause.
 func (r *Record) addEvent(message, details string, repeats bool) {
 	const recent, kept = 30, 5
 	now := r.lock()
@@ -138,9 +137,10 @@ func (r *Record) RecordSlow(s kv.SlowRequest) {
 	r.changed = true
 }
 
-// setCurrent records which problems exist now. It adds the new findings in current, and marks the recorded findings that are
-// not in current as ended. If the field Ended is set in an element of current, the problem still counts as current, although
-// the latest measurement has not found it.
+// setCurrent records which problems exist now. All other recorded problems are marked as ended.
+//
+// A problem in the argument counts as ongoing even if its Finding.Ended is set. Here, that field only means that the latest measurement
+// did not find the problem.
 func (r *Record) setCurrent(current []kv.Finding) {
 	now := r.lock()
 	defer r.mu.Unlock()
@@ -178,9 +178,9 @@ func (r *Record) setCurrent(current []kv.Finding) {
 	r.history.Findings = all
 }
 
-// makeRoom makes space in all for a new finding of the given kind, by removing a finding that has ended if a limit is reached.
-// If this kind already has maxPerKind findings, only one of these can be removed, so that a frequent kind does not displace
-// the others. ok is false if no finding can be removed.
+// makeRoom makes space in the list for one more problem of the given kind, and reports success. If necessary, it removes a problem that
+// has ended. If the list already has maxPerKind problems of this kind, it must remove one of those. One kind thus cannot push out the
+// others.
 func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	count := 0
 	for _, f := range all {
@@ -201,12 +201,12 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	return slices.Delete(all, i, i+1), true
 }
 
-// recurrence is a period before the present. If a current problem has also occurred within this period, these occurrences are always
-// reported, even if the caller asks for a shorter period. This makes a crash loop visible.
+// recurrence is the minimum time that a report looks back for earlier occurrences of a current problem. It applies even if the caller
+// asks for a shorter period, so that a crash loop is visible.
 const recurrence = 10 * time.Minute
 
-// since returns a copy of the events, slow requests and problems of the last period d, and of all problems that still exist. It
-// omits items with a time in the future, which an earlier run of the member has recorded with a wrong clock.
+// since returns a copy of the events, slow requests and problems that are at most d old. Problems that still exist are always included.
+// Items dated in the future are omitted; they come from an earlier run with a wrong clock.
 func (r *Record) since(d time.Duration) (h history) {
 	now := r.lock()
 	defer r.mu.Unlock()
@@ -240,8 +240,8 @@ func (r *Record) Counts() map[string]int {
 	return counts
 }
 
-// fileName is the file that stores the [Record]. The file runningName exists while the member runs, and so reveals a crash at
-// the next start. A clean stop deletes that file, which is possible even on a full disk.
+// fileName is the file that stores the [Record]. runningName is a marker file that exists while the member runs. If the marker is still
+// there at the next start, the member has crashed. A clean stop only has to delete the marker, which works even on a full disk.
 const fileName, runningName = "events.json", "running"
 
 // open loads the events and findings that earlier runs of the member have saved in dir, and reports whether the previous run
@@ -265,8 +265,8 @@ func (r *Record) open(dir string) (crashed bool) {
 	return err == nil
 }
 
-// save writes the record to a file in dir if the record has changed. While a problem exists, save also writes the file once
-// per minute, so that the file shows after a crash how long the problem lasted.
+// save writes r to a file in dir if r has changed. During an ongoing problem, it also writes the file once per minute. After a crash,
+// the file then shows how long the problem lasted.
 func (r *Record) save(dir string) {
 	lasts := len(r.Counts()) > 0
 	now := r.lock()

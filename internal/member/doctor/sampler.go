@@ -43,7 +43,8 @@ func (s *Sampler) SampleRange(ctx context.Context, r *kv.Range, result []kv.KeyV
 	}
 }
 
-// SampleTxn adds the compared keys of t and the keys of its executed branch to a running sample. res is nil after an error.
+// SampleTxn counts the keys that t has used, if key usage is being sampled. These are the keys in its comparisons and in its executed
+// branch. res is nil if t returned an error.
 func (s *Sampler) SampleTxn(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
 	active := s.active.Load()
 	if active == nil {
@@ -98,8 +99,8 @@ func (s *sample) add(ctx context.Context, kind kv.OpKind, key, end []byte, bytes
 	s.uses[use] = u
 }
 
-// sample counts the keys that clients use for a while, and returns the counts. If such a count is already running, sample returns its
-// result instead of starting another.
+// sample measures for a short time how often clients access each key, and returns the most used keys. Concurrent calls share one
+// measurement.
 func (s *Sampler) sample() (uses []kv.KeyUse) {
 	active := s.active.Load()
 	for active == nil {
@@ -123,8 +124,8 @@ func (s *Sampler) sample() (uses []kv.KeyUse) {
 	return mostUsed(uses)
 }
 
-// mostUsed sums the requests and bytes of the elements that are otherwise equal, and returns the sums with the highest cost.
-// For the cost, 4 KiB of data count as one request.
+// mostUsed adds up the usage per key, operation and client, and returns the highest totals. They are ranked by the number of requests,
+// and each 4 KiB of data counts as one more request.
 func mostUsed(all []kv.KeyUse) []kv.KeyUse {
 	sums := map[kv.KeyUse]kv.KeyUse{}
 	for _, use := range all {

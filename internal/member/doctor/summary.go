@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// problem is a key that is equal for all [kv.Finding] values that describe the same problem.
+// problem is a map key that groups the [kv.Finding] values about the same problem.
 type problem struct{ kind, subject string }
 
 func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: shorten(f.Subject)} }
@@ -18,8 +18,8 @@ func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: sho
 // period is an interval of time. Its ends are in milliseconds since 1970.
 type period struct{ from, to int64 }
 
-// occurrences lists the kinds of problems that are single events, such as a crash, and not lasting states. Such an event stays in
-// the list of current problems for [wiring.Linger]. summarize does not count that time as a duration of the problem.
+// occurrences lists the kinds of problems that are momentary events, such as a crash. Such a problem stays visible for a while
+// ([wiring.Linger]), but a summary must not report that time as its duration.
 var occurrences = strings.Fields("crash pause empty_start elections slow_requests refusals throttled token_expired large_reads")
 
 const (
@@ -49,9 +49,9 @@ var effects = map[string]struct{ member, cluster string }{
 	"memory":              {member: "member_fault behind learner"},
 }
 
-// summarize merges the [kv.Finding] values that describe the same problem into one, which says how often and for how long the
-// problem has occurred. The most serious cause is first, and its symptoms follow it. In an input value that comes from a [Record],
-// the field Millis is the duration of that one occurrence.
+// summarize merges all findings about the same problem into one. In the input, Millis is the duration of one occurrence. In the result,
+// Millis is the total duration, and Count is the number of occurrences. The most serious problem comes first, followed by the problems
+// that it may have caused.
 func summarize(all []kv.Finding) []kv.Finding {
 	all = shareConflicts(all)
 	periods := map[problem][]period{}
@@ -109,7 +109,7 @@ func shareConflicts(all []kv.Finding) []kv.Finding {
 	return all
 }
 
-// join combines the periods that overlap, because several members record the same problem.
+// join merges overlapping time periods. Periods overlap when several members have recorded the same problem.
 func join(periods []period) (joined []period) {
 	slices.SortFunc(periods, func(a, b period) int { return cmp.Compare(a.from, b.from) })
 	for _, p := range periods {
@@ -130,9 +130,10 @@ func mayCause(cause, effect kv.Finding) bool {
 	return slices.Contains(strings.Fields(kinds), effect.Kind)
 }
 
-// coincide reports whether one problem, the suspected cause, existed during every occurrence of another, the suspected effect. The
-// result is false if the cause has ended and the effect has not, because a past problem must not hide a current one. Times are compared
-// with a tolerance, because a member can report its crash only after it has restarted.
+// coincide reports whether two problems happened at the same time, so that one can explain the other. Each occurrence of the effect
+// must overlap the cause. A small time gap is allowed, because a member reports a crash only after its restart.
+//
+// The result is false if the cause has ended but the effect continues. An old problem must not hide a current one.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
 	if cause.Ended != 0 && effect.Ended == 0 {
 		return false

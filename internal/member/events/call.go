@@ -126,7 +126,8 @@ func (e *Events) Failed(ctx context.Context, op observe.Op, err error) {
 	}
 }
 
-// ClientOf returns the name of a client as in [kv.CallerUsage], and its address. The name is empty for the member's own program.
+// ClientOf returns the name and the IP address of the client that sent a request. [kv.CallerUsage] describes the format of the name.
+// The name is empty for calls from the program that embeds the member.
 func ClientOf(ctx context.Context) (name, address string) {
 	c := kv.CallerOf(ctx)
 	if a := addressOf(ctx); a.IsValid() {

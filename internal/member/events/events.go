@@ -36,8 +36,8 @@ type callSettings struct {
 	// count is a callback that runs for each finished API call, before the observers are called.
 	// See [Events.Listen].
 	count atomic.Pointer[func(observe.API)]
-	// These flags say what must be recorded. The flag enabled is true if API calls are measured. The flag api is true if an observer has
-	// set its callback field API. The flag traces is true if an observer has set its callback field Traced or Proposal.
+	// These flags say what must be recorded. "enabled": API calls are measured. "api": some observer has the callback Observer.API.
+	// "traces": some observer has the callback Observer.Traced or Observer.Proposal.
 	enabled, api, traces atomic.Bool
 }
 
@@ -75,9 +75,10 @@ func (e *Events) OnTiming(setTiming func(bool)) {
 	})
 }
 
-// Listen adds the observer o, and returns a function that removes it. The optional callback count
-// is a faster replacement for o.API. This callback must not panic, and the field Start of its
-// argument is not set.
+// Listen adds the observer o, and returns a function that removes it.
+//
+// The optional callback "count" is a faster alternative to o.API. It receives the same events, but without their start time. It must
+// not panic.
 func (e *Events) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
 	first := count != nil && e.calls.count.CompareAndSwap(nil, &count)
 	if count != nil && !first { // only one function can be called in this faster way

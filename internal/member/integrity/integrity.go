@@ -61,9 +61,8 @@ const (
 	// These times are multiples of checker.unit.
 	probeInterval = 2 // between two test writes
 	probeLimit    = 2 // after which a test write counts as stalled
-	// lossDelay is how long a member waits before it stops because its data directory is gone. The wait is necessary because
-	// the command that deleted the directory may also delete those of the other members. The memory of this member would then
-	// hold the last copy of the data.
+	// lossDelay is the minimum time that a member keeps running after its data directory was deleted. Someone may be deleting the
+	// directories of all members. This member's memory would then hold the last copy of the data.
 	lossDelay = 5
 	minPause  = 20 // between two checks of all files
 
@@ -73,9 +72,10 @@ const (
 	averageRate = 256 << 10
 )
 
-// Loops returns the background loops that check and repair the data directory. Each loop needs its own goroutine, because a
-// hung disk blocks all of them except the first, which reports the faults. beforeStop repairs damaged files one last time;
-// call it before a clean stop, while the replica still runs.
+// Loops returns the background loops that check and repair the data directory. Run each in its own goroutine, so that a hung disk
+// cannot block the loop that reports faults.
+//
+// beforeStop repairs damaged files one last time. Call it before a clean stop, while the replica still runs.
 func Loops(h Host) (loops []func(context.Context) error, beforeStop func()) {
 	c := &checker{host: h, unit: max(h.ElectionTimeout, 2*poll)}
 	c.logDir, _ = vfs.Identify(h.Files, filepath.Join(h.Dir, "wal"))
@@ -114,8 +114,8 @@ func (c *checker) publish(ctx context.Context) error {
 	return nil
 }
 
-// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced. It first waits until a majority of
-// the voters works without this member. Until then, this member's memory may contain the last copy of the data.
+// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced. It first waits until a majority
+// of the voters works without this member. Until then, this member's memory may hold the last copy of the data.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
 	since := time.Now()
@@ -137,8 +137,8 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 	return nil
 }
 
-// isDetached reports whether the directory of the Raft log was deleted or replaced. If only a log file was deleted from that
-// directory, isDetached records this as damage that can be repaired, and returns false.
+// isDetached reports whether the directory of the Raft log was deleted or replaced. The deletion of a single log file does not count.
+// isDetached records that case as repairable damage.
 func (c *checker) isDetached() bool {
 	h := &c.host
 	dir := filepath.Join(h.Dir, "wal")

@@ -98,8 +98,9 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		return v, subject.CheckKeys(kv.ReadAccess, q.Key, q.End)
 	}
 	if permitted, err := subject.Prefixes(q.Own); err == nil {
-		// The journal stores the revisions that change a key prefix with a quota in separate series of files. The caller can have
-		// written such a revision only if it may write to that prefix.
+		// A gap in the history can affect only some key prefixes, because prefixes with a quota use separate journal files. Report a
+		// gap only if the caller may access an affected prefix. If the caller asks for its own changes (q.Own), only write access
+		// counts.
 		v.Scope = func(prefix string) bool {
 			if !permitted(prefix) {
 				return false

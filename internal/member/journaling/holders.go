@@ -14,7 +14,8 @@ import (
 // A gap is a range of revisions that is missing from the journal of a member. Members can have different gaps, for example
 // because their disks differ in size. A member therefore asks the other members before it reports that records do not exist.
 
-// askOthers sends a call to the members that have started, at the same time. The response of a member is nil after an error.
+// askOthers sends a request to the other members in parallel, and returns these members and their responses. It omits members that have
+// never started, and those for which skip returns true. A failed request has a nil response.
 func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.MemberID) bool) ([]kv.Member, []*Response) {
 	members := slices.DeleteFunc(s.machine.Members(), func(m kv.Member) bool { return m.ID == s.host.ID || m.Name == "" || skip(m.ID) })
 	responses := make([]*Response, len(members))
@@ -32,9 +33,8 @@ const silentPause = 10 * time.Second
 // isLocal reports whether a gap may exist only on this member, so that other members can have its records.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
-// nameHolders finds, for each range of records that this member's journal lacks, the member that has most of these records. It stores
-// that member in the fields Holder and HolderAddr of the gap. The parameters from and to limit the revisions that count; to == 0 means
-// no upper limit.
+// nameHolders finds out where the records are that this member's journal lacks. In each gap, it sets Holder and HolderAddr to the
+// member that has the most of them. Only revisions in [from, to] count; to == 0 means no upper limit.
 func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, to kv.Revision) {
 	if !slices.ContainsFunc(gaps, isLocal) {
 		return
@@ -64,8 +64,8 @@ func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, t
 	}
 }
 
-// revisionsOutside returns how many revisions of the gap g are not covered by the gaps in others. Only gaps with the same
-// Series as g count.
+// revisionsOutside counts the revisions that are in the gap g, but in none of the other gaps. It ignores gaps whose field Series
+// differs from g.Series.
 func revisionsOutside(g kv.HistoryGap, others []kv.HistoryGap) kv.Revision {
 	n := g.To - g.From + 1
 	for _, o := range others {
@@ -83,8 +83,8 @@ type search struct {
 	Revision kv.Revision `json:"revision"`
 }
 
-// find searches the journal of this member for a change that matches r. If there is none, the result elsewhere reports whether
-// the journal has a gap for which other members may have the records.
+// find reports whether this member's journal has a change that matches r. If not, the second result says whether other members may have
+// it, because the local journal has a gap.
 func (s *Service) find(ctx context.Context, r *search) (found, elsewhere bool, _ error) {
 	q := kv.HistoryQuery{Key: r.Key, End: r.End, MaxRevision: r.Revision, NoChanges: true, Limit: 1}
 	for {

@@ -15,7 +15,7 @@ import (
 )
 
 type (
-	// Request contains one request about the journal of the receiver.
+	// Request asks another member for data from its journal, or for the state of that journal.
 	Request struct {
 		Journal journalCall `json:"journal"`
 	}
@@ -24,11 +24,11 @@ type (
 		// File and Offset request a part of a file.
 		File   string `json:"file,omitempty"`
 		Offset int64  `json:"offset,omitempty"`
-		// PurgedOf, if set, asks the receiver how many purge commands it has executed on its journal files. The value identifies the
-		// journal; it is a [machine.History.ID].
+		// PurgedOf, if not 0, asks the receiving member how many purge commands it has completed. The value identifies the journal; it
+		// is a [machine.History.ID].
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
-		// MissingOf, if set, asks the receiver which journal records it still has to copy from other members. The value identifies the
-		// journal; it is a [machine.History.ID].
+		// MissingOf, if not 0, asks the receiving member which journal records it still has to copy from its peers. The value
+		// identifies the journal; see [machine.History.ID].
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
 		// GapsOf, if set, asks the receiver which ranges of records its journal lacks. The value identifies the journal; it is a
 		// [machine.History.ID]. Members of version 0.2.0 reject requests with the field GapsOf or Search.
@@ -106,7 +106,7 @@ func (p *peerJournal) ReadFile(ctx context.Context, name string, offset int64) (
 	return response.Data, err
 }
 
-// peerJournals returns the journals of the other members that have started, the leader's last.
+// peerJournals returns the journals of the other members. The leader's journal comes last. Members that have never started are omitted.
 func (s *Service) peerJournals() (peers []journal.Peer) {
 	leader := s.host.Leader()
 	for _, m := range s.machine.Members() {
@@ -123,7 +123,7 @@ func (s *Service) peerJournals() (peers []journal.Peer) {
 	return peers
 }
 
-// maxFillPause is the longest pause between two attempts to copy records that no member has provided.
+// maxFillPause is the longest pause between failed attempts to fetch missing journal records from other members.
 const maxFillPause = time.Minute
 
 // Fill copies missing records from the other members.
@@ -225,8 +225,9 @@ const (
 	handoverCallTimeout = time.Second
 )
 
-// AwaitHandover returns an error if the removal of the member id would delete the last copy of a part of the history.
-// This can happen after a replacement, because a new member gets its vote before it has copied the journal.
+// AwaitHandover waits until the given member can be removed without losing history records. After a timeout, it returns an error.
+//
+// A replaced member can hold the only copy of some records, because its successor becomes a voter before it has copied them.
 func (s *Service) AwaitHandover(ctx context.Context, id kv.MemberID) error {
 	wait := handoverWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -245,7 +246,7 @@ func (s *Service) AwaitHandover(ctx context.Context, id kv.MemberID) error {
 	return ctx.Err()
 }
 
-// hasLastCopy reports whether the member id has records that all other members lack. It ignores members that do not respond.
+// hasLastCopy reports whether the given member has the only copy of some history records. It ignores members that do not respond.
 func (s *Service) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
 	h := s.machine.History()
 	members := s.machine.Members()

@@ -49,7 +49,8 @@ type Host struct {
 	Failed func(context.Context, error)
 
 	PeerAddrs func(kv.Member) []string
-	// CallAddr sends a request to one address. CallMember tries all addresses at once, and waits for one second.
+	// CallAddr sends a request to one address. CallMember sends it to all addresses of a member at once, with a short timeout. The
+	// timeout is one second for a member that is not connected.
 	CallAddr   func(ctx context.Context, addr string, request, response any) error
 	CallMember func(context.Context, kv.Member, Request) (*Response, error)
 }
@@ -64,7 +65,8 @@ type Service struct {
 	replayEnd uint64
 	// queries is a semaphore that limits the number of concurrent queries.
 	queries chan struct{}
-	// silent maps the ID of a member to the last time at which it did not answer the question which journal records it lacks.
+	// silent lists the members that did not answer when asked which history records they lack. It maps the member ID to the time of the
+	// last failed request.
 	silent sync.Map
 }
 
@@ -77,7 +79,8 @@ func New(host Host, m *machine.Machine) *Service {
 	}
 }
 
-// Close makes the records durable. The state machine must have been restored, and must still be open.
+// Close syncs and closes the journal. Call it only after the state machine has loaded its state, and before the state machine is
+// closed.
 func (s *Service) Close() error {
 	s.journal.Close()
 	return nil
@@ -94,8 +97,8 @@ type journaledMachine struct {
 	s *Service
 }
 
-// Apply applies a log entry. While the member replays its log after a start, Apply also waits until the journal has caught up,
-// because a replay produces journal records faster than any client does.
+// Apply applies a log entry. During the log replay at startup, it also waits for the journal to catch up. A replay produces journal
+// records faster than normal client traffic does.
 func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results []any) {
 	m.Machine.Apply(at, commands, results)
 	if at.Index <= m.s.replayEnd {
@@ -105,8 +108,8 @@ func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results 
 	}
 }
 
-// Snapshot syncs the journal to disk before the snapshot of the state machine is complete. After that, a restart no longer replays the
-// log entries in the snapshot, so their journal records could not be recreated.
+// Snapshot wraps the state machine's snapshot, so that writing it also syncs the journal. A restart does not replay the log entries
+// that a snapshot covers. It therefore could not recreate their journal records after a crash.
 func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func()) {
 	writeState, release := m.Machine.Snapshot()
 	return func(w io.Writer) error {
@@ -169,8 +172,8 @@ func (s *Service) Maintain(ctx context.Context) error {
 		changed := s.machine.ConfigChanged()
 		again := true
 		if s.replayed() {
-			// The state has the cluster time of the last entry, which can be old in an idle cluster.
-			// Add the local time since that entry, but only while there is a leader.
+			// Estimate the current cluster time. The state machine knows only the time of the last entry, which can be old in an idle
+			// cluster. Add the local time since that entry, but only while there is a leader.
 			t := s.machine.Status().Time
 			if t != entryTime || entrySeen.IsZero() || s.host.Leader() == 0 {
 				entryTime = t
@@ -207,9 +210,8 @@ const (
 	logReserve = 128 << 20
 	// fullDiskStep is the number of bytes that are deleted from the journal at a time while the disk is too full for the Raft log.
 	fullDiskStep = 32 << 20
-	// smallJournal is the size in bytes up to which the journal is not deleted to make space on a nearly full disk. This exemption ends
-	// when the Raft log can no longer allocate space. Deleting such a small journal would lose the latest changes, and would not free
-	// enough space for a snapshot.
+	// A journal of at most smallJournal bytes is kept even on a nearly full disk. Deleting it would lose the latest history, and free
+	// too little space for a snapshot. It is deleted only if the Raft log runs out of space.
 	smallJournal = 1 << 20
 )
 
@@ -224,8 +226,8 @@ func (s *Service) journalSpace() journal.Space {
 	return d.space()
 }
 
-// journalDisk contains the sizes in bytes of the file system, the journal and the next snapshot. The field size is 0 if the
-// size of the file system is unknown.
+// journalDisk describes the disk that holds the journal, in bytes: its total size (0 if unknown), its free space, the size of the
+// journal, and the size of the next snapshot.
 type journalDisk struct {
 	size, free, journal, snapshot int64
 	logFull                       bool
@@ -242,8 +244,8 @@ func (d journalDisk) space() journal.Space {
 	return space
 }
 
-// Limit keeps the journal within the disk space that it may use. If the journal is too large, Limit deletes records of
-// [kv.SeriesBusy]. tooLarge is true if that was not sufficient; size is then the size to which the journal must shrink.
+// Limit shrinks the journal if it exceeds its disk budget. It deletes only records of frequent, automatic writes ([kv.SeriesBusy]). It
+// returns the budget in bytes, and whether the journal is still too large.
 func (s *Service) Limit() (size int64, tooLarge bool) {
 	if !s.machine.History().Enabled {
 		return math.MaxInt64, false
@@ -257,16 +259,16 @@ func (s *Service) Limit() (size int64, tooLarge bool) {
 	return space.Budget, !fits
 }
 
-// maxRetainedForJournal limits the memory, in bytes, that a slow journal can block while the member is at its memory limit.
-// Records that wait to be written keep old revisions in memory, even after a compaction has deleted these revisions.
+// maxRetainedForJournal limits the bytes of changes that wait to be written to the journal. Compaction cannot free these changes. The
+// limit applies only while the member is at its memory limit.
 const maxRetainedForJournal = 16 << 20
 
 // FreeMemory discards records that wait to be written to the journal, if they keep more than maxRetainedForJournal bytes in
 // memory.
 func (s *Service) FreeMemory() { s.feed.Shed(maxRetainedForJournal) }
 
-// FreeDisk deletes journal records until the journal fits into the disk space that it may use. Unlike [Service.Limit], it also
-// deletes the records of ordinary and administrative changes if necessary.
+// FreeDisk shrinks the change history on disk to its permitted size. It first deletes records of frequent changes, such as heartbeats,
+// as [Service.Limit] does. If that is not enough, it also deletes records of ordinary and administrative changes.
 func (s *Service) FreeDisk() {
 	if size, tooLarge := s.Limit(); tooLarge {
 		s.journal.Shrink(size, kv.SeriesMain|kv.SeriesAdmin)

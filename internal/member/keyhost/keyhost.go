@@ -15,11 +15,11 @@ import (
 
 // Service manages the cryptographic keys of a member. Its methods are called concurrently.
 type Service interface {
-	// Rotate is called only for a caller with the role root.
+	// Rotate executes the next step of a key rotation. The host has already checked that the caller has the role "root".
 	Rotate(context.Context, kv.KeyRotation) (kv.KeyRotationResult, error)
 	// Serve responds to the request of another member.
 	Serve(ctx context.Context, request json.RawMessage) (any, error)
-	// Report returns nil if the member has no cluster secret.
+	// Report identifies the cryptographic keys that the member uses. It returns nil if the member has no cluster secret.
 	Report() *kv.KeyReport
 }
 
@@ -44,8 +44,8 @@ type Host struct {
 	service atomic.Pointer[Service]
 }
 
-// Handle lets internal packages get the [Host] of a public type, without adding an exported method to that type. The public
-// type embeds a Handle, and thereby implements [Owner].
+// Handle gives internal packages access to a [Host] without exposing it in the public API. A public type embeds a Handle, and so
+// implements [Owner] without an exported method.
 type Handle struct{ host *Host }
 
 func (h Handle) keyHost() *Host { return h.host }
@@ -107,7 +107,7 @@ type Request struct {
 	Content json.RawMessage `json:"keys"`
 }
 
-// Call sends a request to the service of the process at a peer address.
+// Call sends a key rotation request to the process at the given peer address.
 func (h *Host) Call(ctx context.Context, addr string, request, response any) error {
 	content, err := json.Marshal(request)
 	if err != nil {

@@ -19,7 +19,8 @@ type Admin struct {
 	Barrier   func(context.Context, kv.ReadLevel) error
 	Authorize func(context.Context, kv.Right) error
 	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
-	// RemoveIfAbsent removes the members if all of them are learners that do not respond. They join again when they return.
+	// RemoveIfAbsent removes the given members from the cluster, but only if all of them are unresponsive learners. They rejoin when
+	// they are back online.
 	RemoveIfAbsent func(context.Context, []kv.Member) error
 }
 
@@ -44,8 +45,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// Accept a request for feature level 3 even if the cluster already has a higher one, because programs that were written
-	// for version 0.3.0 send this request to each new cluster.
+	// The feature level cannot be lowered. But a request for level 3 or above is no error, even if the cluster's level is higher.
+	// Applications written for Concord 0.3.0 request level 3 on every new cluster.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
@@ -74,9 +75,11 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	return nil
 }
 
-// change returns the change of the cluster settings that raises the feature level. From feature level 3, the autopilot demotes voters if
-// there are more than its target number. This could undo promotions that an operator has made. If the target still has its default, the
-// result therefore also raises it to the current number of voters, rounded down to an odd number.
+// change returns the settings change that raises the feature level.
+//
+// At level 3, the autopilot starts to demote voters above its target number, even those that an operator has promoted. To avoid most
+// such demotions, the target is raised to the current number of voters. An even number is rounded down: 6 voters give 5. A target that
+// was set explicitly stays unchanged.
 func (a *Admin) change(level uint32) machine.SettingsChange {
 	c := machine.SettingsChange{Level: &level}
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))

@@ -46,7 +46,8 @@ func (ms *Membership) addRoundTrips(v *autopilot.View) {
 	}
 }
 
-// askSuccessors asks each voter that may get the leadership whether it can lead.
+// askSuccessors asks each candidate for a leadership transfer whether it can lead. It sets CannotLead for those that say no or do not
+// respond.
 func (ms *Membership) askSuccessors(ctx context.Context, v *autopilot.View) {
 	var group sync.WaitGroup
 	for _, m := range v.Successors() {

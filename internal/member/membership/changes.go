@@ -117,9 +117,8 @@ func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.Memb
 	return err
 }
 
-// changeOnLeader makes the leader change the membership. If the callback tryHere returns true and
-// this member is the leader, this member makes the change. Otherwise it sends the change to the
-// leader. If the error is ErrNoLeader, nothing was changed.
+// changeOnLeader executes a membership change, and forwards it to the leader if necessary. The callback tryHere reports whether this
+// member may be the leader, and should try the change itself first. The error ErrNoLeader guarantees that nothing was changed.
 func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.MemberChange, tryHere func() bool) error {
 	for {
 		if tryHere() {
@@ -162,8 +161,8 @@ func (ms *Membership) leaderAddr() string {
 	return ""
 }
 
-// errIncomplete means that a membership change is committed, but a majority of the new voters has not stored that fact yet. If
-// these voters restarted now, they could return to the previous configuration.
+// errIncomplete means that a membership change is committed, but too few voters have saved the new commit index on disk. A majority of
+// the new voters must do so. Until then, a restart could return them to the previous configuration.
 var errIncomplete = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrUnavailable,
 	Message: "the outcome is unknown: a majority of the new voters has not yet stored the change; " +
@@ -185,9 +184,9 @@ func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.M
 	return cmp.Or(ms.AwaitChanges(ctx), err)
 }
 
-// AwaitChanges waits until the membership changes that this member has applied are complete, which means that a majority of the new
-// voters has stored on disk that they are committed. Before that, restarted voters could return to the previous configuration, in
-// which a removed member may be needed for a majority.
+// AwaitChanges waits until all membership changes that this member has applied are complete. A change is complete when a majority of
+// the new voters has stored its commit on disk. Until then, restarted voters could return to the old configuration. They might then
+// need the vote of a removed member.
 func (ms *Membership) AwaitChanges(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()

@@ -59,8 +59,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 		case <-time.After(pause):
 		}
 	}
-	// A learner can replace this voter before the learner has copied this member's history records. If this member only stops, wait here
-	// for that copy. A member that leaves the cluster waits for the copy in RemoveMember instead.
+	// A learner may have replaced this voter before it has copied the change history. So wait for that copy before stopping. If this
+	// member leaves the cluster permanently, RemoveMember waits instead.
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
@@ -74,7 +74,7 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 func (ms *Membership) askLeader(ctx context.Context) departResponse {
 	s := ms.host.Replica.Status()
 	request := departRequest{Member: ms.host.ID}
-	// Take the number of members from the member list, because the Raft status s omits a voter that is being demoted.
+	// Count the members in the state machine, not in the Raft status s. That status omits a voter while it is being demoted.
 	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 {
 		return departResponse{}
 	}
@@ -87,8 +87,8 @@ func (ms *Membership) askLeader(ctx context.Context) departResponse {
 		err = ms.host.Peers.Call(ctx, addr, request, &response)
 	}
 	if err != nil {
-		// The request to the leader may have failed because of a leadership transfer. Keep this member running if a later request can
-		// succeed, and if there is a learner that could replace this member as a voter.
+		// The request may have failed only temporarily, for example during a leadership transfer. If a learner could replace this
+		// member as a voter, keep this member running and repeat the request.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
 		return departResponse{Needed: canRetry && hasLearner}
@@ -96,8 +96,8 @@ func (ms *Membership) askLeader(ctx context.Context) departResponse {
 	return response
 }
 
-// reachesMajority reports whether this member and its connected peers include a majority of the voters. When a whole cluster shuts down,
-// the result is false on the last members, so they do not wait to be replaced before they stop.
+// reachesMajority reports whether this member is connected to a majority of the voters, counting itself. A stopping member waits for a
+// replacement only in that case. When a whole cluster shuts down, the last members therefore do not wait.
 func (ms *Membership) reachesMajority() bool {
 	c := ms.CountVoters()
 	reached := c.Connected

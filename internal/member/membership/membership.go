@@ -39,7 +39,8 @@ type Host struct {
 	ChangeSettings func(context.Context, machine.SettingsChange) error
 	// MapError converts an error of the replica to one of package kv.
 	MapError func(error) error
-	// PeerAddr returns the best address of another member.
+	// PeerAddr returns the address at which this member is connected to the given member. Without a connection, it returns that
+	// member's first address.
 	PeerAddr func(kv.Member) string
 	// AwaitHandover waits until the other members have copied the history records that only the given member has.
 	AwaitHandover func(context.Context, kv.MemberID) error

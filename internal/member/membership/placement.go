@@ -46,8 +46,9 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	}
 }
 
-// isLevelTooLow reports whether publishOnce has failed with err because the cluster's feature level is too low. The error code alone is
-// not sufficient, because a conflict with another cluster has the same code and must not stop the member.
+// isLevelTooLow reports whether publishOnce has failed because the cluster's feature level is too low.
+//
+// It returns false during a conflict with another cluster. Such a conflict causes the same error code, but must not stop the member.
 func (ms *Membership) isLevelTooLow(err error) bool {
 	if kv.CodeOf(err) != kv.FailedPrecondition {
 		return false
@@ -89,8 +90,8 @@ func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 			return m, kv.Errorf(kv.Unsupported, "it needs feature level 3, but the cluster has level %d", ms.host.Machine.ClusterLevel())
 		}
 	}
-	// If a member with this name was demoted, the new entry is demoted too. The demotion would otherwise end when that member
-	// loses its data and rejoins.
+	// A demoted member must stay demoted if it loses its data and rejoins. So copy the flag from any existing member with the same
+	// name.
 	m.Demoted = slices.ContainsFunc(ms.host.Machine.Members(), func(old kv.Member) bool { return old.Demoted && old.Name == m.Name })
 	return m, nil
 }

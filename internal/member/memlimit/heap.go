@@ -45,8 +45,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 		live = objects
 	}
 	permanent := func() int64 {
-		// Subtracting temporary() from the heap size can give too low a value, because it counts the memory that requests have reserved,
-		// and they can use less than that. In that case, the previous sample is more accurate.
+		// Subtract the memory that requests have reserved from the live heap. This can subtract too much, because requests may use less
+		// than they reserve. So use the previous measurement as a lower bound.
 		if n := len(h.samples); n > 0 {
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}

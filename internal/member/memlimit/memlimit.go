@@ -1,7 +1,7 @@
-// Package memlimit keeps a member below its memory limit. A [Monitor] measures the memory use and
-// decides whether writes are accepted. A member that has reached its limit is called full. Writes
-// are also rejected while the cluster needs another member that is full, because every member
-// stores all data.
+// Package memlimit keeps a member below its memory limit. A [Monitor] measures the memory use and decides whether writes are accepted.
+// A member that has reached its limit is called full.
+//
+// Every member stores all data. If the cluster cannot work without a full member, the other members therefore reject writes too.
 package memlimit
 
 import (
@@ -31,20 +31,21 @@ const (
 	// 1/reserveShare of the memory limit is reserved for garbage, and for writes that were accepted
 	// but are not applied yet.
 	reserveShare = 8
-	// A member that has reached its memory limit accepts writes again when its memory use is at
-	// least 1/resumeShare of the limit below [Monitor.Usable].
+	// resumeShare decides when a member that ran out of memory accepts writes again. Its memory use must fall below [Monitor.Usable] by
+	// a margin. The margin is the memory limit divided by resumeShare.
 	resumeShare = 16
-	// While memory is scarce (see Monitor.isTight), the old revisions may use at most 1/tightHistory of the memory limit. This
-	// keeps memory free for client connections (see [resources.ClientMemoryDivisor]), which can allocate it faster than a
-	// compaction could free it.
+	// While memory is scarce (see Monitor.isTight), old revisions may use at most 1/tightHistory of the memory limit. This keeps memory
+	// free for client connections; see [resources.ClientMemoryDivisor]. It must be free in advance, because clients can allocate memory
+	// faster than a compaction frees it.
 	tightHistory = 16
-	// Clients can write a little beyond [Monitor.Usable] until a garbage collection has confirmed that the memory is really used up. The
-	// excess is at most 1/collectShare of the memory limit.
+	// When the memory use exceeds [Monitor.Usable], a garbage collection tests whether the memory is really full. Meanwhile, writes may
+	// use up to 1/collectShare of the memory limit in addition.
 	collectShare = 32
 	// [Monitor.Admit] measures the size of the replicated state again each time clients have written 1/checkShare of the memory limit.
 	checkShare = 256
-	// While writes are rejected for lack of memory, all old revisions are compacted if they are large enough. Their size must exceed two
-	// thresholds: the lowest memory limit divided by fullHistory, and minHistory bytes.
+	// These constants decide whether to compact all old revisions while writes are rejected for lack of memory. The compaction runs
+	// only if it frees more than max(limit/fullHistory, minHistory) bytes. Here, limit is the lowest memory limit among this member and
+	// the peers that are out of memory.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -58,8 +59,7 @@ const (
 	fullInterval = 250 * time.Millisecond
 	// CollectInterval is the minimum time between two garbage collections that [Monitor.Measure] forces.
 	CollectInterval = time.Second
-	// reportExpiry is how long a report that another member has reached its memory limit remains valid. That member repeats its
-	// report before this time has passed.
+	// A member at its memory limit repeatedly reports this to the other members. reportExpiry is how long each report remains valid.
 	reportExpiry = 3 * CollectInterval
 )
 
@@ -74,7 +74,7 @@ type Monitor struct {
 	// free is the number of bytes that clients can still write. It is negative while writes are
 	// rejected. Admit reads it without a lock.
 	free atomic.Int64
-	// unchecked is the number of bytes that Admit has accepted since it has read the size of the state.
+	// unchecked counts the bytes of the writes that Admit has accepted since it last measured the size of the replicated state.
 	unchecked atomic.Int64
 	// uploading is the total size of the large values that this member is writing.
 	uploading atomic.Int64
@@ -83,12 +83,11 @@ type Monitor struct {
 	mu    sync.Mutex
 	used  int64
 	other int64 // the part of used that is not the state
-	// maxState is the size in bytes up to which the replicated state may grow before the next measurement. The limit also
-	// protects the member if that measurement is delayed.
+	// maxState is the size in bytes up to which writes may grow the replicated state. Each memory measurement updates it. This limit
+	// protects the member if the next measurement is delayed.
 	maxState int64
-	// collecting is a channel that is closed when the running garbage collection ends. It is nil if
-	// none is running. The field allowance is the number of bytes that clients can still write
-	// during that garbage collection.
+	// This channel is closed when the current garbage collection ends; it is nil if none is running. During a collection, clients may
+	// write at most Monitor.allowance bytes.
 	collecting chan struct{}
 	allowance  int64
 	borrowed   int64 // the bytes that Borrow has admitted since the last measurement
@@ -179,7 +178,8 @@ func (m *Monitor) collectGarbage() {
 	close(done)
 }
 
-// updateFree sets m.free from the last measurement and other members' reports. mu must be held.
+// updateFree recomputes m.free, the memory that is left for writes. It sets -1 if this member is out of memory, or if another member
+// was recently reported to be. mu must be held.
 func (m *Monitor) updateFree(now time.Time) {
 	free := int64(math.MaxInt64)
 	if m.limit > 0 {
@@ -241,9 +241,8 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers reports whether another member that has enough free memory would accept a write of size bytes. The result is false if
-// the write is very large (more than the memory limit divided by [resumeShare]). It is also false while the whole cluster rejects
-// writes because another member has reached its memory limit.
+// FitsOthers reports whether another member probably has enough memory for a write of this size. It assumes so if no peer has reported
+// full memory, and the write is small. Small means at most 1/[resumeShare] of this member's memory limit.
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -283,9 +282,8 @@ func (m *Monitor) Interval() time.Duration {
 	return min(max(time.Duration(free)*time.Second/maxFillRate, minInterval), maxInterval)
 }
 
-// MaxHistory returns the maximum size of the history in bytes. Its parameters are the configured
-// maximum and the current size. While writes are rejected, the result can be 0: a compaction of the
-// whole history frees the memory of deleted values.
+// MaxHistory returns how many bytes of old revisions may be kept, given the configured limit and the current size. It lowers the limit
+// when memory is short. While writes are rejected, it can return 0, so that a compaction frees the memory of all deleted values.
 func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -304,9 +302,8 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	return configured
 }
 
-// isTight reports whether memory is scarce. This is the case if new client connections alone could raise the memory use to
-// [Monitor.resumeLevel]. That is the threshold below which a member accepts writes again after it has reached its memory limit. mu must
-// be held.
+// isTight reports whether memory is scarce: the used memory plus the budget for client connections reaches [Monitor.resumeLevel]. mu
+// must be held.
 func (m *Monitor) isTight() bool {
 	return m.used+m.limit/resources.ClientMemoryDivisor >= m.resumeLevel()
 }
@@ -359,9 +356,8 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	case m.limit > 0:
 		free := min(m.Usable()-m.used, m.maxState-m.state())
 		if size >= free {
-			// Remember that a write of normal size (up to 1/resumeShare of the limit) was rejected.
-			// The next measurement then reports this member as full, unless enough memory is free
-			// again.
+			// Only the rejection of a normal-sized write suggests that the member is out of memory. Record it, so that the next memory
+			// measurement reports the limit as reached, unless enough memory was freed.
 			if size <= m.limit/resumeShare && !upload {
 				m.rejected = true
 			}
@@ -372,9 +368,9 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow accepts a write that [Monitor.Admit] has rejected, if the write fits into the first half of the reserved memory (see
-// reserveShare). It reports whether the write was accepted. Use Borrow for writes that clients need in order to delete their
-// data, such as claiming a job of a queue.
+// Borrow gives a second chance to a write that [Monitor.Admit] has rejected, and reports whether it may proceed. Use it for writes that
+// lead to deletions. For example, a worker must claim a job before it can remove the job from its queue. Such writes may use half of
+// the memory reserve; see reserveShare.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

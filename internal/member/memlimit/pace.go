@@ -11,17 +11,16 @@ import (
 )
 
 const (
-	// paceTime sets the maximum write rate for a key prefix with a quota: at that rate, the writes would need paceTime to fill
-	// all free memory. This is slow enough that old values and log entries are freed in time, even if several members accept
-	// such writes.
+	// paceTime slows down writes under a key prefix that has a quota. At their maximum rate, these writes would need paceTime to fill
+	// the free memory. This leaves enough time to free old values and log entries, even if several members accept such writes.
 	paceTime = 10 * time.Second
-	// Writes to a prefix are delayed only when they are more than paceBurst ahead of the permitted rate. A write that would
-	// have to wait longer than maxPaceWait is rejected.
+	// paceBurst is how far writes may run ahead of their rate limit. At 4 MB/s, for example, 250 ms allow a burst of 1 MB. Further
+	// writes must wait. A write that would wait longer than maxPaceWait is rejected.
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
 )
 
-// paces limits the write rate of each key prefix with a quota. For each prefix, it stores the time at which the writes so far
-// would have ended at the permitted rate.
+// paces limits the write rate of each key prefix with a quota. It stores one time per prefix, and each write moves this time forward. A
+// write must wait if the time is too far in the future.
 type paces struct {
 	mu    sync.Mutex
 	until map[string]time.Time
@@ -35,7 +34,7 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	if m.limit == 0 || free < 0 {
 		return nil
 	}
-	// Convert the size to a time: a write that takes 1 % of the free memory costs 1 % of paceTime.
+	// The permitted write rate is the free memory divided by paceTime. Compute how long this write takes at that rate.
 	available := max(free, m.limit/fullHistory, size)
 	cost := time.Duration(float64(paceTime) * float64(size) / float64(available))
 	wait := m.paces.reserve(prefix, cost)
@@ -54,7 +53,8 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	}
 }
 
-// reserve returns how long a write must wait. It charges the cost to the prefix, unless the wait exceeds maxPaceWait.
+// reserve returns how long a write must wait to obey the rate limit of its key prefix. cost is the write's size divided by the
+// permitted rate. If the wait exceeds maxPaceWait, the write does not count towards the limit.
 func (p *paces) reserve(prefix string, cost time.Duration) (wait time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -28,8 +28,8 @@ const (
 	argonKey     = 32 // bytes
 )
 
-// Maximum parameters of hashes that users supply. They limit the memory and CPU time of a password
-// check.
+// Users can supply ready-made password hashes. These limits on the cost parameters of such hashes bound the memory and CPU time of a
+// password check.
 const (
 	maxArgonMemory = 256 << 10 // KiB
 	maxArgonPasses = 16

@@ -33,9 +33,8 @@ var ErrNoResponse = errors.New("no response")
 
 var errNoAddr = errors.New("the member has no known address")
 
-// Member sends a request to all addresses of the member m at the same time, because some
-// addresses can be outdated. It returns the first response that comes from m. To check this, it
-// calls the callback, which returns the member ID in a response.
+// Member sends a request to all addresses of m at once, because some may be outdated. It returns the first response that really comes
+// from m. The callback must extract the sender's member ID from a response.
 func Member[Response any](
 	ctx context.Context, c Client, m kv.Member, request any, member func(*Response) kv.MemberID,
 ) (*Response, error) {

@@ -89,7 +89,8 @@ type conn struct {
 	*tls.Conn
 	raw net.Conn
 	tls *TLS
-	// used is true after the handshake of an outbound connection, and after an inbound connection has received data.
+	// The flag "used" is set when the connection has proven to work. For an outbound connection, this is after the TLS handshake. For
+	// an inbound connection, it is when the first data arrives.
 	used atomic.Bool
 }
 
@@ -117,15 +118,15 @@ const (
 	otherSecret = "the process at this address uses another secret or another cluster name; use the same name and secret on all members; " +
 		"a machine that has missed a replacement of the keys must join again with a new join token"
 	otherAuthority = "the certificates are signed by different authorities; use certificates of one authority on all members"
-	// The text refers to the log of the peer, because the TLS alert that the peer sends does not contain the reason.
+	// otherCause tells the operator to read the peer's log, because a TLS alert does not say why the peer has rejected the connection.
 	otherCause = "its log shows the reason, for example a name that it does not allow, an expired certificate or an unknown authority"
 )
 
 // ErrOtherSecret means that the certificate of the other process is derived from another secret.
 var ErrOtherSecret error = &HandshakeError{Reason: otherSecret}
 
-// explain converts err to a [HandshakeError] if its cause is known, and otherwise returns err unchanged. The message of the
-// HandshakeError includes that of err, unless err is about a certificate authority that is derived from the cluster secret.
+// explain converts a known TLS error to a [HandshakeError] that describes the cause. It returns other errors unchanged. The result
+// includes the text of err, except for [ErrOtherSecret].
 func (t *TLS) explain(err error) error {
 	var header tls.RecordHeaderError
 	var unknown x509.UnknownAuthorityError

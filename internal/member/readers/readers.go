@@ -31,7 +31,7 @@ const (
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9]{1,64}$`)
 
-// Host stores and lists the reports in which programs state which configuration they use. It implements [kv.ReaderRegistry].
+// Host implements [kv.ReaderRegistry]. Applications report which configuration they use, and Host stores and lists these reports.
 type Host struct {
 	Store   kv.Store
 	Machine *machine.Machine
@@ -63,8 +63,8 @@ func (h *Host) authorize(ctx context.Context, prefixes, keys []string) (err erro
 	return err
 }
 
-// keepPermitted removes from the report r the prefixes and keys that the caller may not read. It fails only if none remains,
-// because a program that has lost the permission for one key must still be listed as a reader of its other keys.
+// keepPermitted removes from r the prefixes and keys that the caller may not read. It fails only if none remains. An application that
+// loses access to one key thus stays listed as a reader of the others.
 func (h *Host) keepPermitted(ctx context.Context, r *kv.ConfigReader) error {
 	denial := h.authorize(ctx, r.Prefixes, r.Keys)
 	if denial == nil {
@@ -113,9 +113,9 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	return err
 }
 
-// forgetForeignRevisions clears the revisions in the report r that are greater than the current revision of this cluster. Such
-// revisions come from an earlier cluster that this one has replaced. If they remained, the program would seem to have accepted
-// or rejected changes that it has never seen.
+// forgetForeignRevisions corrects an application's report r of the configuration revisions that it has accepted or rejected. It clears
+// revisions above the current one, because they come from an earlier cluster. They would wrongly suggest that the application has seen
+// this cluster's changes.
 func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	if r.Rejected > int64(current) {
 		r.Revision = 0
@@ -127,8 +127,8 @@ func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	}
 }
 
-// admit grants the lease for the key of a new [kv.ConfigReader], unless the caller already has [maxPerCaller] such keys. The check
-// is not atomic, so each concurrent call can exceed that limit by one.
+// admit grants the lease for a new report about an application's configuration ([kv.ConfigReader]). It fails if the caller already has
+// [maxPerCaller] reports. The check is not atomic, so concurrent calls can exceed the limit.
 func (h *Host) admit(ctx context.Context, folder []byte, lease kv.LeaseID) error {
 	others, err := h.Store.Range(ctx, kv.Range{Key: folder, End: kv.Prefix(folder), CountOnly: true})
 	if err != nil {

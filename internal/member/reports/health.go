@@ -46,8 +46,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 	memory := rep.host.Memory.Condition()
 	caughtUp := lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
-	// Report a serious health problem if a learner has reached its memory limit. The cluster continues to accept writes without the
-	// learner, so the learner's clients must use other members.
+	// Report it as serious if a learner has reached its memory limit. The cluster keeps accepting writes, so the learner falls behind.
+	// Its clients must switch to other members.
 	if slices.Contains(s.Learners, uint64(rep.host.ID)) {
 		_, _, full := rep.host.Memory.Usage()
 		memory.Minor = !full
@@ -73,15 +73,16 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 }
 
-// memoryUsage returns the memory limit and the memory use in bytes, and whether the limit is reached. A member that has paused
-// for lack of memory counts as full even if its use is low, because it can pause before it receives the data that would not
+// memoryUsage returns the memory limit and the memory use, in bytes. The last result is true if the limit is reached, or if the member
+// has paused for lack of memory. A paused member can be far below the limit, because it may pause before loading data that would not
 // fit.
 func (rep *Reporter) memoryUsage() (limit, used int64, full bool) {
 	limit, used, full = rep.host.Memory.Usage()
 	return limit, used, full || rep.host.Replica.Paused()
 }
 
-// CopyProgress returns nil unless this member receives a snapshot, or waits for its first one.
+// CopyProgress returns how much of a snapshot this member has received. The result is nil unless a transfer is running, or the member
+// still waits for its first snapshot.
 func (rep *Reporter) CopyProgress() *kv.CopyProgress {
 	if received, size, active := rep.host.Replica.Receiving(); active || rep.host.Machine.Cluster() == 0 {
 		return &kv.CopyProgress{Received: received, Size: size}
@@ -89,7 +90,7 @@ func (rep *Reporter) CopyProgress() *kv.CopyProgress {
 	return nil
 }
 
-// These texts are for a member whose cluster has other members, but that was started without a network connection to them.
+// These texts explain why a member has no leader if it was started without the addresses of its peers.
 const (
 	NoPeersReason = "the cluster has other members, but this member was started without their addresses"
 	NoPeersAdvice = "start it with --peers (option Peers), as before"

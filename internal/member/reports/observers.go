@@ -25,9 +25,10 @@ func (rep *Reporter) Subscribe(ctx context.Context, names ...string) (*observe.S
 	return s, nil
 }
 
-// Listen adds the observer o. The returned function removes it. If the argument count is not nil,
-// it is called instead of o.API. The function count must not panic. The field Start is not set in
-// the events that it receives.
+// Listen adds the observer o, and returns a function that removes it.
+//
+// The optional callback "count" is a faster alternative to o.API. It receives the same events, but without their start time. It must
+// not panic.
 func (rep *Reporter) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
 	return rep.host.Events.Listen(o, count)
 }

@@ -43,10 +43,10 @@ func (rep *Reporter) ReportOf(ctx context.Context, m kv.Member) *kv.MemberReport
 }
 
 type memberStatus struct {
-	// Now is in milliseconds since 1970. Older programs omit it.
+	// Now is the member's wall-clock time, in milliseconds since 1970. Older versions of Concord omit it.
 	Now int64 `json:"now,omitempty"`
-	// Fault is the reason why the member cannot store writes, or "". The cluster overview shows it if no leader has sent its own
-	// assessment of the members (the field Verdict).
+	// Fault describes a stalled disk or a missing data directory, as reported by the member itself. The cluster overview shows this
+	// text only if there is no health report from a leader.
 	Fault   string               `json:"fault,omitempty"`
 	Report  kv.MemberReport      `json:"report"`
 	Commits []stats.CommitSample `json:"marks"`
@@ -58,7 +58,7 @@ type memberStatus struct {
 	Verdict       *verdict      `json:"verdict,omitempty"`
 	// Failures contains the errors with which other members have ended.
 	Failures map[kv.MemberID]string `json:"failures,omitempty"`
-	// WithoutData contains the members whose machines ask to join with an empty data directory.
+	// WithoutData lists the members that have lost their data: they have asked to join again with an empty data directory.
 	WithoutData []kv.MemberID `json:"without_data,omitempty"`
 }
 
@@ -234,9 +234,8 @@ func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResul
 	}
 	result := statusResult{status: response.Status}
 	if response.Status.Now != 0 {
-		// Calculate the offset of the other member's clock. That member has read its clock at an unknown moment between the request and
-		// the response. A time within this interval therefore counts as no offset. Otherwise the offset is the distance from the
-		// interval.
+		// Estimate the offset of the other member's clock. With equal clocks, its timestamp would lie between the sending of the
+		// request and now. The offset is how far the timestamp lies outside this interval.
 		theirs := time.UnixMilli(response.Status.Now)
 		result.clock = new(max(0, time.Until(theirs)) + min(0, theirs.Sub(sent)))
 	}

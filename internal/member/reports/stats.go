@@ -30,7 +30,7 @@ func (rep *Reporter) ServerStats() kv.ServerStats {
 // idleSampleInterval is the time between two samples while no log entries are applied.
 const idleSampleInterval = time.Second
 
-// SampleStats records the commit index and the writes of the log until ctx ends.
+// SampleStats periodically records the commit index and the latency of log writes, until ctx ends.
 func (rep *Reporter) SampleStats(ctx context.Context) error {
 	for {
 		applied := rep.host.Counters.Activity.Next()

@@ -111,7 +111,8 @@ func (rep *Reporter) RecordEmptyStart(m kv.Member) {
 	rep.emptyStarts.Store(m.ID, emptyStart{name: m.Name, at: time.Now()})
 }
 
-// EmptyStarts returns the names of the members for which RecordEmptyStart was called within the time d.
+// EmptyStarts returns the names of the members that have recently asked to join again with an empty data directory. It looks back for
+// the duration d; see [Reporter.RecordEmptyStart].
 func (rep *Reporter) EmptyStarts(d time.Duration) (names []string) {
 	for id, stored := range rep.emptyStarts.Range {
 		if start := stored.(emptyStart); time.Since(start.at) < d {

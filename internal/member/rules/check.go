@@ -25,9 +25,11 @@ type Check struct {
 	rejection error   // the cause of Verdict.Rejected
 }
 
-// Check validates the writes in all branches of the transaction t against the schemas that this member knows. Check only
-// records the result, and leaves the rejection of t to the state machine. The reason is that only the state machine knows
-// which branch runs, whether the schemas have changed since, and whether t repeats an earlier request.
+// Check validates the writes in all branches of t against the schemas that this member knows. It returns the result, but does not
+// reject t.
+//
+// The state machine decides that later. Only it knows which branch runs, whether the schemas have changed, and whether t repeats an
+// earlier request.
 func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	schemas := h.Machine.Schemas()
 	concerned := false
@@ -72,8 +74,8 @@ func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	return c
 }
 
-// Explain converts the error err of a transaction that was proposed with the schema check c. If the state machine has rejected a
-// write as invalid, Explain returns the detailed error that c contains for it. It returns other errors unchanged.
+// Explain adds the details to a schema violation. The state machine reports only which write is invalid, so Explain looks up the full
+// error in c, the transaction's schema check. It returns other errors unchanged.
 func (h *Host) Explain(c *Check, err error) error {
 	if i, ok := errors.AsType[machine.InvalidWrite](err); ok {
 		h.Rejections.Add(1)
@@ -86,9 +88,8 @@ func violationError(v *kv.Violation) error {
 	return kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
 }
 
-// judge checks that the schemas that the transaction t sets are valid. Unless override is true, it also checks all keys under each
-// strict schema that t affects, as they would be after t. The returned Effect is nil if t would fail for a reason other than a
-// schema, such as a missing permission.
+// judge validates the transaction t. Each schema that t sets must be valid. The keys after t must also satisfy each affected strict
+// schema, unless "override" is true. The returned Effect is nil if t fails for another reason, such as a missing permission.
 func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Effect, *kv.Violation, error) {
 	view := h.Machine.ViewAs(h.Caller(ctx))
 	defer view.Close()
@@ -123,9 +124,10 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 	return &e, nil, nil
 }
 
-// authorizeStrict returns an error if s is a strict schema and the caller may not read its key prefix. Setting a strict schema
-// checks the existing keys, so the caller could otherwise find out their values by trying one schema after another. A caller that
-// overrides this check needs the permission too, because each later write shows whether the keys meet the schema.
+// authorizeStrict rejects a strict schema unless the caller may read all keys under its prefix. A strict schema is checked against
+// existing values. By trying many schemas, a caller could therefore find out these values.
+//
+// This holds even if the caller skips the initial check, because each later write reveals whether the values match.
 func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
@@ -140,9 +142,9 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayRead reports whether the caller may read the data that violates a schema. The parameter name can stand for a single key, for all
-// keys with the prefix name+"/", or for both. If the list keys contains the single key, the caller needs the read permission for that
-// key. If the list contains a key with the prefix, the caller needs the read permission for the prefix.
+// mayRead reports whether the caller may read the data that a schema violation names. The name "db" can mean the key "db" or the prefix
+// "db/". The caller needs read permission for at least one of the two. It needs the key if the given list contains "db", and the prefix
+// if the list contains "db/...".
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })

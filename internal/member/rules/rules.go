@@ -139,8 +139,8 @@ func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
 	if err := cmp.Or(h.admitSchema(ctx, s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
 		return err
 	}
-	// If the existing schema is strict, the new one is strict too, unless it only warns. Older clients do not know the field Strict,
-	// and would otherwise turn it off by accident.
+	// A strict schema stays strict when it is replaced, unless s.Warn is set. Older clients do not know the field Strict, and would
+	// otherwise clear it by accident.
 	if old := h.Machine.Schemas().Get(s.Prefix); old != nil && old.Strict && !s.Warn {
 		s.Strict = true
 	}
@@ -180,8 +180,8 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 	steps := []*kv.Schema{s}
 	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {
-		// A schema that was set below feature level 4 is not stored as a key. Write the old schema to its key first, so that
-		// undoing this change can restore it.
+		// Write the old schema to its key first, so that an undo can restore it. That key may not exist yet: below feature level 4,
+		// schemas were not stored as keys.
 		steps = []*kv.Schema{&old.Schema, s}
 	}
 	for _, step := range steps {

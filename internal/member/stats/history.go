@@ -120,9 +120,8 @@ func Delay(commits []CommitSample, applied kv.Index) time.Duration {
 	return 0
 }
 
-// RecentWrites returns the latencies of recent log writes. The argument intervals is the number of
-// 10-second intervals to include; the current interval counts as one. If the member has run for a
-// shorter time, RecentWrites returns all latencies.
+// RecentWrites returns the latencies of the log writes in the given number of recent 10-second intervals. The current, incomplete
+// interval counts as one. If the member has not run that long, the result covers all its writes.
 func (h *History) RecentWrites(writes *kv.DurationRecorder, intervals int) kv.DurationHistogram {
 	all := writes.Load()
 	h.mu.Lock()

@@ -2,9 +2,8 @@ package watch
 
 import "time"
 
-// Sending a separate response costs the member and the client much more CPU time than adding an event to a response. If many
-// watches receive frequent changes, each of them therefore pauses after a delivery, and then delivers several revisions in one
-// response.
+// Under heavy load, a watch pauses after each response, so that its next response can carry several revisions. For both member and
+// client, one large response costs much less CPU time than many small ones.
 const (
 	// A watch counts as busy if its last delivery contained several revisions, and its keys change more often than once per
 	// busyInterval.
@@ -13,8 +12,8 @@ const (
 	// pausePerWatch times the number of queued watches, but at most maxPause.
 	pausePerWatch = 25 * time.Microsecond
 	maxPause      = 25 * time.Millisecond
-	// The watches do not pause at all if the pause would be shorter than minPause. A small number of watches is therefore never
-	// delayed.
+	// minPause is the shortest pause between two deliveries of a watch; shorter pauses are skipped. The pause grows with the number of
+	// queued watches. So if only a few watches are queued, none is delayed.
 	minPause = time.Millisecond
 )
 
@@ -29,9 +28,10 @@ func (p *pace) delivered(revisions int, now time.Duration) {
 	p.last = now
 }
 
-// pause delays the watch w: it adds w to the queue only when the current pause ends, and starts a pause if there is none. If
-// too few watches are queued to justify a new pause, it does nothing and returns false. All paused watches resume together, so
-// that they deliver the same revisions, and the events need to be encoded only once.
+// pause delays the next delivery of the watch w. All paused watches resume together, so they deliver the same revisions, and each event
+// is encoded only once.
+//
+// If no watch is paused yet and only a few are waiting to deliver, pause does nothing and returns false.
 func (q *queue) pause(w *Watch) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

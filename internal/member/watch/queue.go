@@ -13,11 +13,10 @@ type queue struct {
 	first   int
 	taken   int64    // number of watches that workers have taken
 	paused  []*Watch // see [queue.pause]
-	// deferred contains the calls of [Watch.Defer], oldest first.
+	// deferred contains the callbacks that [Watch.Defer] has scheduled to run later, oldest first.
 	deferred []deferredCall
-	// standby is true while a newly started worker goroutine has not taken its first watch. If the
-	// queue is not empty, there is always such a free worker. A slow client can therefore block one
-	// worker without delaying other watches.
+	// standby is true if a spare worker goroutine was started and has not taken a watch yet. A non-empty queue always has a spare
+	// worker. So a slow client that blocks one worker does not delay other watches.
 	standby bool
 }
 
@@ -27,7 +26,7 @@ type deferredCall struct {
 	call func()
 }
 
-// maxDeferral is the maximum number of queued watches that run before a function that was passed to [Watch.Defer] is called.
+// maxDeferral is the maximum number of queued watches that may run before a callback of [Watch.Defer] is called.
 const maxDeferral = 1024
 
 // maxIdleQueue limits the memory of an empty queue: its slice is released if it has a larger
@@ -62,7 +61,7 @@ func (q *queue) addDeferred(call func()) bool {
 	return n > 0
 }
 
-// startWorker starts a worker goroutine, unless a newly started worker is still free (q.standby is true). q.mu must be held.
+// startWorker starts a worker goroutine, unless the last started worker has not taken any work yet (q.standby). q.mu must be held.
 func (q *queue) startWorker() {
 	if !q.standby {
 		q.standby = true
@@ -91,9 +90,8 @@ func (q *queue) work() {
 	}
 }
 
-// take returns the next task of a worker: a function from [Watch.Defer] whose wait has ended, or
-// else the next woken watch. Both results are nil if the queue is empty. The argument starting must
-// be true in the first call that a worker goroutine makes.
+// take removes the next task from the queue: a function from [Watch.Defer] that is due, or else a watch to run. Both results are nil if
+// the queue is empty. A worker goroutine must pass true in its first call.
 func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -17,7 +17,7 @@ const (
 )
 
 const (
-	// A watch reads up to unreservedBytes of events without a call of [kv.WatchRequest.Reserve].
+	// unreservedBytes is how many bytes of events a watch may read before it must reserve memory with [kv.WatchRequest.Reserve].
 	unreservedBytes = 16 << 10
 	// eventOverhead is the approximate memory in bytes of an event without its keys and values.
 	eventOverhead = 150
@@ -45,7 +45,7 @@ func (r revisions) after(last kv.Revision) revisions {
 	return r
 }
 
-// upTo returns the subset of r that is less than or equal to the revision in the parameter last.
+// upTo returns the revisions in r that are <= last.
 func (r revisions) upTo(last kv.Revision) revisions {
 	r.to = min(r.to, last)
 	for len(r.list) > 0 && r.list[len(r.list)-1] > last {
@@ -68,7 +68,7 @@ func (r revisions) each(read func(from, to kv.Revision) (more bool, err error)) 
 	return nil
 }
 
-// readChanged delivers the revisions that have changed the range of the watch since the last call.
+// readChanged delivers the changes of the watched keys since the previous call.
 func (w *Watch) readChanged() (more bool, err error) {
 	w.pace.busy = false
 	var buf [16]kv.Revision // usually sufficient
@@ -109,9 +109,8 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 // OrderedHandler is a [kv.WatchHandler] that orders events across several watches. A watch may therefore have to wait until
 // other watches have delivered earlier revisions.
 type OrderedHandler interface {
-	// Admit waits until the handler can accept the events of the revision from, which is when no other watch has to deliver
-	// first. It returns the highest revision in the range [from, to] that the handler can accept without waiting again. The
-	// caller must already have passed all events of earlier revisions to the handler.
+	// Admit asks for permission to deliver the revisions [from, to]. It blocks while another watch must deliver first. It returns the
+	// last revision of the range that may be delivered now. The caller must already have delivered all its events before this range.
 	Admit(from, to kv.Revision) kv.Revision
 }
 
@@ -140,7 +139,8 @@ func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more boo
 	return events, limit.last, more, err
 }
 
-// deliverRead reads events and passes them to the handler, unless they exceed the reserved memory.
+// deliverRead reads the events of the revisions r, and passes them to the watch's handler. It does not deliver them if they need more
+// memory than was reserved for this read.
 func (w *Watch) deliverRead(r revisions, limit *readLimit) (events int, more bool, err error) {
 	if h, ok := w.handler.(kv.SharedWatchHandler); ok {
 		return w.deliverShared(h, r, limit)

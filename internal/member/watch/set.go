@@ -15,10 +15,9 @@ import (
 
 // Member is the member that serves the watches.
 type Member interface {
-	// AdmitWatch returns an error if the request is invalid or the client may not read the range.
-	// If r starts at the current revision, AdmitWatch first waits until the member has applied all
-	// acknowledged writes. The result identifies the client. It is nil if the client may read all
-	// keys.
+	// AdmitWatch checks that r is valid, and that the client may read the watched keys. It returns the client's identity, or nil if the
+	// client may read all keys. For a watch that starts at the current revision, it first waits until the member has applied all
+	// acknowledged writes.
 	AdmitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, error)
 	// Stopped returns a channel that is closed when the member stops serving requests. StopReason returns the
 	// reason.
@@ -88,8 +87,8 @@ func (s *Set) Wake() {
 	}
 }
 
-// Run wakes all watches when access rights change, or when a snapshot replaces the state. The member
-// calls [Set.Wake] when it stops serving requests.
+// Run wakes all watches whenever access rights change or a snapshot replaces the state, until ctx ends. It does not notice when the
+// member stops serving requests; the member then calls [Set.Wake] itself.
 func (s *Set) Run(ctx context.Context) error {
 	for {
 		rights := s.state.AuthChanged()
@@ -171,7 +170,7 @@ type Lag struct {
 	Address   string
 }
 
-// Lags returns the slowest watch of each client, by its name.
+// Lags maps each client's name to the lag of that client's slowest watch.
 func (s *Set) Lags() map[string]Lag {
 	current := s.state.NotifiedRevision()
 	lags := map[string]Lag{}

@@ -1,6 +1,5 @@
-// Package watch serves the watches of a member. A watch reads from the history of the state, starting at
-// its next revision, and sleeps until a key in its range changes. It holds no view of the state while
-// the client processes events, so slow clients do not use memory.
+// Package watch serves the watches of a member. Each watch reads its events from the store's revision history, and then sleeps until a
+// watched key changes. A slow client does not keep old revisions in memory.
 package watch
 
 import (
@@ -34,9 +33,8 @@ type Watch struct {
 
 	state             atomic.Int32 // running, woken or parked
 	progressRequested atomic.Bool
-	// These fields let the Set remove this watch from its slices without a search. Set.mu guards them.
-	// The field position is the index in Set.open. The field unreadPosition is the position in
-	// Set.unread, counted from 1; it is 0 while the watch reads no events.
+	// These fields say where this watch is in the slices Set.open and Set.unread, so that removing it needs no search. unreadPosition
+	// counts from 1, and is 0 while the watch reads no events. Set.mu guards both fields.
 	position, unreadPosition int32
 
 	// Owned by the goroutine that runs the watch.
@@ -115,10 +113,11 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// Defer lets a handler collect the events of several watches before it sends them. Defer adds f to
-// the queue of watches that have new events. A worker goroutine calls f after the earlier watches in
-// this queue have started to deliver, or after maxDeferral of them. If the queue is empty, Defer
-// returns false, and f is never called. If f blocks, other watches continue.
+// Defer postpones f, so that a handler can send the events of several watches together. Watches with new events wait in a queue. A
+// worker goroutine calls f after it has started the watches that are queued now, or at most maxDeferral of them. If f blocks, other
+// watches continue.
+//
+// If the queue is empty, Defer returns false and never calls f.
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
 
 func (w *Watch) run() {
@@ -183,9 +182,8 @@ func (w *Watch) close() {
 	w.report(observe.WatchCancelled, 0, 0)
 }
 
-// register subscribes the watch to changes in its key range. Every change after the returned
-// revision rev wakes the watch; earlier changes might not wake it. The result compacted is the
-// oldest revision that can be read.
+// register subscribes the watch to changes of its keys. It returns the current revision, and the oldest revision that can still be
+// read. Only changes after the current revision are sure to wake the watch.
 func (w *Watch) register() (rev, compacted kv.Revision) {
 	w.signals.replaced = w.set.state.Watch(&w.watcher, &w.req, w)
 	view := w.set.state.View()
@@ -215,8 +213,7 @@ func (w *Watch) checkRights() error {
 func (w *Watch) follow() error {
 	progress := false
 	for {
-		// Set w.state before reading events. The code below then reads all earlier events, and
-		// every later event wakes the watch again.
+		// Set the state before reading events, so that no event is missed. An event that arrives after this line wakes the watch again.
 		w.state.Store(running)
 		switch {
 		case w.ctx.Err() != nil:
@@ -265,8 +262,8 @@ func isClosed(c <-chan struct{}) bool {
 // goroutine can end. The result progress is true if the client requested a progress notification.
 func (w *Watch) wait() (progress bool, err error) {
 	if w.wake == nil {
-		// Delay a watch whose keys change often, so that it delivers several revisions at once. Do not set its state to parked
-		// during this delay, because Wake would then add it to the queue early.
+		// If the watched keys change often, pause the watch, so that it delivers several revisions at once. Do not set w.state to
+		// parked here, because Wake would then end the pause early.
 		if w.pace.busy && w.set.woken.pause(w) {
 			return false, errParked
 		}
@@ -295,7 +292,8 @@ func (w *Watch) takeProgressRequest() bool {
 
 // deliverNew delivers new events, then a progress notification if one is requested or due.
 func (w *Watch) deliverNew(progress bool) (more bool, err error) {
-	// Read the revision first, so that readChanged delivers all events up to this revision.
+	// Get the revision for the progress notification before delivering events. This ensures that the client has all events up to that
+	// revision first.
 	rev := w.watcher.NotifiedRevision()
 	if more, err := w.readChanged(); !more || err != nil {
 		return more, err

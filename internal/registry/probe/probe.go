@@ -31,8 +31,8 @@ var ErrLocal = errors.New("this machine has no free file descriptor")
 // maxReason limits the bytes of a health check error, which can contain text from the instance.
 const maxReason = 200
 
-// currentTime matches the current time in the error for an expired certificate. A member stores a new failure reason only after two
-// consecutive runs of a health check have returned the same error text, so the time must be removed from the text.
+// currentTime matches the timestamp in the error for an expired certificate, so that it can be removed. The error text must be stable:
+// a member stores a new failure reason only if two consecutive health checks return the same text.
 var currentTime = regexp.MustCompile(`current time \S+ is`)
 
 // Run executes the health check c once; c must be valid. It returns nil if the target is healthy.

@@ -105,9 +105,10 @@ func normalizeHost(host string) string {
 	return addr.String()
 }
 
-// CheckPort returns an error if a member listens on this host and port. host is an IP
-// address or a host name. A loopback address reaches the member that runs the health check, which
-// can be any member. For such an address, the ports of all members are therefore rejected.
+// CheckPort keeps health checks from connecting to cluster members. It returns an error if a member listens on host:port. The host is
+// an IP address or a name.
+//
+// For a loopback address, the ports of all members are rejected, because any member may run the health check.
 func CheckPort(members []Host, host string, port uint16) error {
 	name := normalizeHost(host)
 	for _, m := range members {

@@ -55,8 +55,8 @@ func (c *conn) Write(p []byte) (n int, err error) {
 	return c.account.Write(c.Conn, p)
 }
 
-// send writes p to the client and counts the bytes. The parser of HTTP/2 frames calls it for the frames that it does not
-// delay.
+// send writes p directly to the client, and adds the bytes to the traffic counter. The HTTP/2 frame parser calls it for frames that it
+// does not hold back.
 func (c *conn) send(p []byte) (int, error) {
 	n, err := c.account.Write(c.Conn, p)
 	c.traffic.sent.Add(uint64(n))

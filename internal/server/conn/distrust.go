@@ -10,8 +10,8 @@ import (
 // After an aborted TLS handshake, a successful handshake from the same address within retryTime counts as a retry.
 const retryTime = time.Second
 
-// distrust contains the IP addresses of clients that have just aborted a TLS handshake. If the user of a browser has accepted an unknown
-// certificate, the browser aborts each handshake and repeats it at once. Such a browser works, so 'concord doctor' must not report its
+// distrust tracks the clients that have just aborted a TLS handshake, to see whether their retry succeeds. A browser aborts and retries
+// each handshake if its user has accepted an untrusted certificate. Such a browser works, so 'concord doctor' must not report its
 // connections as refused.
 type distrust struct {
 	mu      sync.Mutex
@@ -24,8 +24,8 @@ func isAlertOfClient(err error) bool {
 	return ok && op.Op == "remote error"
 }
 
-// recordUnlessRetried waits in the background for the duration retryTime, and then calls the function record to report an aborted TLS
-// handshake. It omits the call if a handshake from the same address succeeds in the meantime.
+// recordUnlessRetried reports an aborted TLS handshake through the callback, after a delay of retryTime. A successful handshake from
+// the same host during this delay cancels the report. The method does not block.
 func (d *distrust) recordUnlessRetried(remote net.Addr, record func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -25,8 +25,8 @@ type listener struct {
 	plain bool
 }
 
-// NewListener returns a listener with its own TLS configuration, which may be nil. If plain is true,
-// clients can also connect without TLS.
+// NewListener attaches a TLS configuration to the listener l; cfg may be nil. If the last argument is true, clients can also connect
+// without TLS.
 func NewListener(l net.Listener, cfg *tls.Config, what Serving, plain bool) net.Listener {
 	return &listener{l, WithProtocols(cfg, what), what, plain}
 }
@@ -40,8 +40,8 @@ func Unwrap(l net.Listener, fallback *tls.Config) (net.Listener, *tls.Config) {
 	return l, fallback
 }
 
-// WithProtocols returns a copy of cfg that offers, with ALPN, only the HTTP versions that a listener with the given [Serving] value
-// needs. It returns nil if cfg is nil.
+// WithProtocols returns a copy of cfg with the ALPN protocols that the listener needs: HTTP/2 for gRPC, HTTP/1.1 for the rest. It
+// returns nil if cfg is nil.
 func WithProtocols(cfg *tls.Config, what Serving) *tls.Config {
 	if cfg == nil {
 		return nil

@@ -49,10 +49,10 @@ func NewSplitter(cfg Config, addr net.Addr) *Splitter {
 	return &Splitter{cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr)}
 }
 
-// GRPC returns the listener for a gRPC server with [Credentials].
+// GRPC returns the listener for gRPC connections. Their TLS handshake is already done, so the gRPC server must use [Credentials].
 func (s *Splitter) GRPC() net.Listener { return s.grpc }
 
-// HTTP returns the listener for an HTTP server with [TrackHTTP].
+// HTTP returns the listener for the HTTP server. That server must use [TrackHTTP] as its ConnState hook.
 func (s *Splitter) HTTP() net.Listener { return s.http }
 
 // Traffic returns the number of bytes of all gRPC connections, without the overhead of TLS.

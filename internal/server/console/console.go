@@ -1,5 +1,5 @@
-// Package console serves the web console: the bundles of the directory ui, which use only the
-// public HTTP API. docs/contributing/console.md describes how to change them.
+// Package console serves the files of the web console, which are built from the directory ui. The console uses only the public HTTP
+// API. docs/contributing/console.md describes how to change it.
 package console
 
 import (

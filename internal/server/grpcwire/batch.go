@@ -18,8 +18,8 @@ func AcceptsBatches(ctx context.Context) bool {
 	return p != nil && p.internals.tested && canSend(ctx)
 }
 
-// Send is like stream.SendMsg, but also accepts a [flat.Batch]. It returns the number of responses
-// in m. stream must be gRPC's own stream, or a wrapper that does not need to see the responses.
+// Send is like stream.SendMsg, but m can also be a [flat.Batch] of several responses. It returns the number of responses. For a batch,
+// Send does not call stream.SendMsg. So do not pass a stream that overrides SendMsg to observe every response.
 func Send(stream grpc.ServerStream, m any) (responses int, err error) {
 	if batch, ok := m.(*flat.Batch); ok {
 		return batch.Len(), SendBatch(stream.Context(), batch)

@@ -16,15 +16,16 @@ type Callers struct {
 	Check func(context.Context) error
 }
 
-// Registrar returns a registrar that registers gRPC services with s. Their methods authenticate the caller before they receive a
-// message that is larger than [StreamWindow]. Smaller messages are not checked here, so that a client can log in, and so that an
-// invalid request gets the same error as in etcd.
+// Registrar wraps s so that only authenticated callers can send gRPC messages larger than [StreamWindow]. The check runs before the
+// message is received.
+//
+// Smaller messages are not checked here. A client must be able to log in, and an invalid request must get the same error as in etcd.
 func (c Callers) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, c.wrapUnary, c.wrapStream)
 }
 
-// parser returns the parser for the connection of a call. It returns nil if authentication is off, or if the size of the
-// call's messages cannot be checked in advance.
+// parser returns the HTTP/2 frame parser of a gRPC call's connection. The parser can check the size of a message before gRPC reads it.
+// The result is nil if authentication is off, or if the connection does not support this check.
 func (c Callers) parser(ctx context.Context) *Parser {
 	if !c.AuthEnabled() {
 		return nil
@@ -75,7 +76,8 @@ func (s *anonymousStream) RecvMsg(m any) error {
 	return s.ServerStream.RecvMsg(m)
 }
 
-// announcements counts the request messages of one call whose length prefix has arrived. Parser.mu guards it.
+// announcements counts the request messages of one gRPC call. A message counts as soon as its length prefix arrives. Parser.mu guards
+// the fields.
 type announcements struct {
 	count int64
 	// next wakes a waiting handler: it is closed when the length prefix of another message arrives, or when the client has finished
@@ -90,15 +92,18 @@ func (a *announcements) wake() {
 	}
 }
 
-// onlySmallRequests reports whether all calls have sent the length of their first message, and no call has a large message.
+// onlySmallRequests reports whether all requests on the connection are known to be small. It returns false if a call has not yet sent
+// the length of its first message.
 func (i *Parser) onlySmallRequests() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.unannounced == 0 && i.large.Load() == 0
 }
 
-// awaitMessage waits until the client has sent the length of the nth message of a call, and reports whether this message is
-// large. Because of flow control, no further message can arrive until the handler has received a large message.
+// awaitMessage waits until the length of the nth message of a gRPC call has arrived, and reports whether the message is large.
+//
+// If a later message has already begun, the nth is not large. Flow control holds back everything after a large message until the
+// handler has received that message.
 func (i *Parser) awaitMessage(ctx context.Context, n int64) (large bool) {
 	stream := i.internals.streamID(ctx)
 	for {

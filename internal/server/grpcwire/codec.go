@@ -34,16 +34,15 @@ const (
 type boundedCodec struct {
 	encoding.CodecV2
 	ops int // kv.Limits.Ops
-	// The semaphore decoding limits the total number of operations in the large transactions that
-	// are decoded at the same time.
+	// decoding is a semaphore that limits the concurrent decoding of large transactions. Each transaction takes one unit per operation.
 	decoding *semaphore.Weighted
-	// releaseFunc returns a function that releases the memory reserved for a response, or nil if
-	// none is reserved. The returned function must be called after the response was sent.
+	// releaseFunc looks up the memory reservation of a response. It returns nil if there is none. Otherwise, call the returned function
+	// after sending the response, to release the memory.
 	releaseFunc func(response any) func()
 }
 
-// NewCodec returns the codec of a server. ops is [kv.Limits.Ops]. For each response, the codec calls
-// releaseFunc. If the result is not nil, it is called after gRPC has sent the response.
+// NewCodec returns the gRPC codec of a server. ops limits the operations per transaction; see [kv.Limits.Ops]. releaseFunc must return
+// a cleanup function for a response, or nil. The cleanup runs after gRPC has sent that response.
 func NewCodec(ops int, releaseFunc func(response any) func()) encoding.CodecV2 {
 	c := newBoundedCodec(ops)
 	c.CodecV2, c.releaseFunc = &largeCodec{CodecV2: c.CodecV2}, releaseFunc
@@ -59,7 +58,8 @@ func newBoundedCodec(ops int) *boundedCodec {
 
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// Look for a memory reservation even if the encoded response is small, because the result that it was built from can be larger.
+	// Release the memory that is reserved for the response. Check small responses too, because they may have been larger before
+	// encoding.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:

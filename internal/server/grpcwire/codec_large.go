@@ -12,11 +12,10 @@ import (
 )
 
 const (
-	// A messagePool provides buffers that are larger than 1<<minPooledBits bytes and at most
-	// 1<<maxPooledBits bytes large. For each message in this range, gRPC's own pool would fill a
-	// buffer of 1 MiB with zeros.
+	// A messagePool serves buffer sizes above 2^minPooledBits and up to 2^maxPooledBits bytes. gRPC's own pool is slow for these sizes,
+	// because it zeroes a whole 1 MiB buffer for each message.
 	minPooledBits, maxPooledBits = 15, 20
-	// minSharedValue is the size in bytes from which a response refers to the memory of a key's value instead of copying the value.
+	// Values of at least minSharedValue bytes are not copied into the encoded response. The response points to their memory instead.
 	minSharedValue = 8 << 10
 )
 

@@ -16,12 +16,11 @@ import (
 // the sources that the comments in this package name.
 var testedVersions = []string{"1.85"}
 
-// Internals decides whether a server uses the internals of gRPC. A program that embeds Concord
-// chooses its own version of gRPC, and does not run Concord's tests.
+// Internals decides whether the server may rely on gRPC's internals. This is safe only with a tested gRPC version, but a program that
+// embeds Concord chooses its own version.
 //
-// With an untested version, the server does not delay large requests, does not count the queues of
-// streams, and sends no batches. It still counts calls and incomplete messages, because this needs
-// only the frames of HTTP/2 and changes none of them.
+// An untested version turns off three features: delaying large requests, measuring stream queues, and batching responses. Calls and
+// incomplete messages are still counted, because that only requires reading HTTP/2 frames.
 type Internals struct {
 	tested bool
 	log    *slog.Logger
@@ -29,9 +28,10 @@ type Internals struct {
 	noStreamID atomic.Bool
 }
 
-// NewInternals logs an error if version, a value of grpc.Version, is not tested.
+// NewInternals returns the accessor for gRPC's unexported state. Pass grpc.Version as the version. NewInternals logs an error if
+// Concord has not been tested with that version of gRPC.
 func NewInternals(version string, log *slog.Logger) *Internals {
-	// Ignore the patch number: the checks at run time are sufficient for a patch release of a tested version.
+	// Ignore the patch number of the gRPC version. For a patch release of a tested version, the checks at run time are sufficient.
 	minor := version[:max(0, strings.LastIndexByte(version, '.'))]
 	in := &Internals{tested: slices.Contains(testedVersions, minor), log: log}
 	if !in.tested {
@@ -43,8 +43,8 @@ func NewInternals(version string, log *slog.Logger) *Internals {
 
 func (in *Internals) countsQueues() bool { return in.tested && !in.noStreamID.Load() }
 
-// streamID returns the HTTP/2 stream ID of a call. gRPC does not export this ID, so streamID reads
-// an unexported field. If that fails, it logs an error, stops the counting of queues and returns 0.
+// streamID returns the HTTP/2 stream ID of a call, which it reads from an unexported field of gRPC. If that fails, it logs an error and
+// returns 0. The memory of queued gRPC messages is then no longer limited.
 func (in *Internals) streamID(ctx context.Context) uint32 {
 	if s := reflect.Indirect(reflect.ValueOf(grpc.ServerTransportStreamFromContext(ctx))); s.Kind() == reflect.Struct {
 		if id := s.FieldByName("id"); id.CanUint() && id.Uint() != 0 {

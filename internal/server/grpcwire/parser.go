@@ -20,10 +20,9 @@ const (
 	flagEndStream, flagPadded           = 1, 8
 )
 
-// These constants estimate the memory that gRPC uses for incomplete messages. PendingCallMemory is
-// for the goroutine and the headers of a call whose first message is incomplete. frameOverhead is
-// for the list entries of one DATA frame. Each frame also needs a buffer. Source: grpc-go 1.85,
-// framer.readDataFrame.
+// These constants estimate gRPC's memory for partly received messages, in bytes. PendingCallMemory covers the goroutine and the headers
+// of a call that waits for its first message. frameOverhead covers the bookkeeping for one HTTP/2 DATA frame, without its buffer.
+// Source: grpc-go 1.85, framer.readDataFrame.
 const (
 	PendingCallMemory = 4 << 10
 	frameOverhead     = 128
@@ -37,9 +36,8 @@ func FrameMemory(n int) int64 {
 	return bufferSize(int64(n)) + frameOverhead
 }
 
-// bufferSize returns the size of the buffer for a frame or a response of n bytes. Buffers above
-// 1 KiB come from pools that have only a few sizes: gRPC's pool (grpc-go 1.85,
-// mem.defaultBufferPoolSizeExponents) and messagePool.
+// bufferSize returns the size of the buffer that is allocated for n bytes. Sizes above 1 KiB are rounded up, because the buffer pools
+// offer only a few sizes. See messagePool, and mem.defaultBufferPoolSizeExponents in grpc-go 1.85.
 func bufferSize(n int64) int64 {
 	switch {
 	case n <= 1<<10:
@@ -58,9 +56,8 @@ type frameReader struct {
 	payloadLeft int // bytes that follow of the current frame's payload
 }
 
-// next consumes either payload bytes or bytes of a frame header from the start of b. piece contains
-// the consumed payload bytes, and rest the remaining bytes. header is true if f.header has become
-// complete.
+// next reads from b up to the end of the current frame header or frame payload. It returns the payload bytes that it has read, and the
+// unread part of b. The third result is true if it has just completed a header (f.header).
 func (f *frameReader) next(b []byte) (piece, rest []byte, header bool) {
 	if f.payloadLeft > 0 {
 		n := min(f.payloadLeft, len(b))
@@ -84,9 +81,9 @@ func (f *frameReader) endsStream() bool { return f.header[4]&flagEndStream != 0 
 func (f *frameReader) isPadded() bool   { return f.header[4]&flagPadded != 0 }
 func (f *frameReader) streamID() uint32 { return binary.BigEndian.Uint32(f.header[5:]) &^ (1 << 31) }
 
-// Parser counts the memory that gRPC uses for the incomplete messages of one connection. It
-// parses the HTTP/2 frames in both directions, because gRPC has no limit or hook for this memory.
-// All frames pass immediately, except the WINDOW_UPDATE frames of large messages.
+// Parser measures the memory that gRPC uses for the partly received messages of one connection. gRPC has no limit or hook for this
+// memory, so Parser reads the HTTP/2 frames in both directions. The only frames that it can delay are the WINDOW_UPDATE frames for
+// large messages.
 type Parser struct {
 	// Set by NewParser, then read only.
 	internals *Internals
@@ -97,8 +94,8 @@ type Parser struct {
 
 	fromClient, fromServer frameReader
 	registered             bool // only used by the goroutine that reads the connection
-	// hasStreams becomes true when the queued messages of a gRPC stream on this connection are counted for the first time; see
-	// queuedStream.
+	// hasStreams is set once this connection has a [queuedStream], a gRPC stream that counts the memory of its queued messages. Until
+	// then, the parser need not count the bytes of outgoing DATA frames.
 	hasStreams atomic.Bool
 
 	large atomic.Int64 // number of calls with a large message

@@ -17,8 +17,8 @@ import (
 const (
 	// Approximate memory of a queued message, in addition to its bytes.
 	RequestOverhead, responseOverhead = 64, 256
-	// uncountedQueues is the number of queued bytes per call that are not added to the memory use
-	// of the connection. The estimate [limits.CallMemory] already includes them.
+	// uncountedQueues is the number of queued bytes per gRPC call that are not added to the measured memory use. Each call is already
+	// charged a fixed amount, [limits.CallMemory], which covers these bytes.
 	uncountedQueues = limits.CallMemory
 )
 
@@ -56,7 +56,8 @@ func (i *Parser) countQueues(c *pendingCall) {
 	}
 }
 
-// requestArrived adds a complete request to the queue of c. The caller holds i.mu.
+// requestArrived is called when a request message of the call c has fully arrived. From the second message on, it counts the memory
+// that the message uses in gRPC's queue. The caller holds i.mu.
 func (i *Parser) requestArrived(c *pendingCall) {
 	if !c.hasRequest {
 		c.hasRequest = true
@@ -82,8 +83,8 @@ func (i *Parser) changeQueues(stream uint32, change func(*callQueues)) {
 	}
 }
 
-// LimitQueues returns a stream whose queued messages count towards the memory of its connection. It
-// returns stream itself if the connection has no [Parser], or if the queues cannot be counted.
+// LimitQueues wraps a stream so that the messages in gRPC's queues count as memory use of the connection. If they cannot be counted,
+// for example because the connection has no [Parser], it returns the stream unchanged.
 func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
 		return &queuedStream{ServerStream: stream, conn: p}
@@ -92,8 +93,8 @@ func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 }
 
 // queuedStream wraps a gRPC stream. After each message, it tells the [Parser] how much memory the stream's queued messages use. It
-// skips this for the first request, and for the first response if that is small. This saves work, because many streams have no other
-// messages.
+// skips this for the first request, and for the first response if that is small. Many streams have no other messages, and so avoid this
+// work completely.
 type queuedStream struct {
 	grpc.ServerStream
 	conn                     *Parser

@@ -54,8 +54,8 @@ func (i *Parser) sendWindows() error {
 	return err
 }
 
-// delayWindows returns the outgoing HTTP/2 frames p, without those WINDOW_UPDATE frames that would let the client send a large message for
-// which there is no memory yet. The removed frames are sent later.
+// delayWindows uses HTTP/2 flow control to pause a client's large message until the server has memory for it. p is the data that the
+// server is about to send. The result is p without the WINDOW_UPDATE frames for paused messages. These frames are sent later.
 func (i *Parser) delayWindows(p []byte) []byte {
 	var kept []byte
 	done := 0 // number of bytes of p that were examined and copied to kept
@@ -96,9 +96,8 @@ func (i *Parser) announceMessage(c *pendingCall, size int64) {
 	}
 }
 
-// admitMessage reserves memory for a message of the given size. If there is not enough memory, it
-// returns false and waits for the memory in the background. window is the
-// WINDOW_UPDATE frame for the message; it is then sent after the memory has been reserved.
+// admitMessage tries to reserve memory for an incoming message of the given size. If none is free, it returns false and keeps waiting
+// in the background. Once it gets the memory, it sends the given WINDOW_UPDATE frame, which lets the client continue.
 func (i *Parser) admitMessage(stream uint32, size int64, window []byte) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

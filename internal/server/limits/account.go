@@ -29,7 +29,7 @@ type Account struct {
 	opened  time.Time
 	forget  func() // ends the monitoring of pendingWrite
 
-	// owner is the caller of the last stream or HTTP request, or nil.
+	// owner is the caller that sent the latest gRPC stream or HTTP request on this connection, or nil.
 	owner   atomic.Pointer[caller]
 	usage   connUsage
 	aborted atomic.Bool // closed because of a limit
@@ -42,7 +42,7 @@ type Account struct {
 	// afterResponse contains functions to call after the JSON gateway has sent a response. They release the memory of this
 	// response.
 	afterResponse deferredCalls
-	// pendingWrite tracks the current write. The connection is closed if it blocks for too long.
+	// pendingWrite tracks the current write to the client. If this write blocks for too long, the server closes the connection.
 	pendingWrite pendingWrite
 }
 
@@ -71,12 +71,13 @@ const (
 	causeMemory      = "clients use too much memory"
 )
 
-// acquireConnection increments l.connections. If c exceeds a limit, it returns the cause and the value of this limit.
+// acquireConnection counts the new connection c in l.connections, even if c must be refused. For a refused connection, it returns which
+// limit is exceeded, and that limit's value.
 func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit int64) {
 	n, most := l.connections.Add(1), int64(l.opts.Connections)
 	if !l.addresses.acquire(address, 0) {
-		// The address has reached its limit. Try to close some of its connections, and allow one extra connection for each closed
-		// one, because a closed connection is still counted until its goroutines have ended.
+		// This client address has too many connections, so close some and try again. Closed connections are still counted until their
+		// goroutines end. To compensate, the second attempt may exceed the limit by the number of closed connections.
 		closed := l.open.shedAtAddress(address, max(l.cfg.Connections/2, closeBatch))
 		if !l.addresses.acquire(address, closed) {
 			return causeAddress, int64(l.cfg.Connections)
@@ -114,8 +115,7 @@ func (c *Account) Release() {
 // ID returns the ID of the connection.
 func (c *Account) ID() gate.ConnID { return gate.ConnID(c.id) }
 
-// maxWrite is the minimum progress of a client that reads slowly. While a write to the client is blocked, the client must read this
-// many bytes within the duration Config.SlowReader.
+// maxWrite sets the minimum speed at which a client must read a response: maxWrite bytes within the timeout Config.SlowReader.
 const maxWrite = 256 << 10
 
 // Write writes p to w, which must send it on the connection. If the client does not read the data in
@@ -138,8 +138,8 @@ func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 // SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.
 func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }
 
-// AddQueued adds bytes to the memory usage of the connection, for messages that wait in a queue. bytes is negative when messages
-// have left the queue.
+// AddQueued counts queued messages towards the connection's memory usage. Pass their size when they enter a queue, and the negative
+// size when they leave it.
 func (c *Account) AddQueued(bytes int64) { c.table.addUsed(c, bytes) }
 
 // ReceivedLarge records that the client has sent further bytes of a large request.
@@ -163,9 +163,8 @@ func (c *Account) RequestEnded() {
 	c.afterResponse.run(false)
 }
 
-// The estimate connMemory already includes the first smallHeader bytes of an HTTP/1 header. Each
-// further byte is counted headerCopies times until the request ends, because the server stores both
-// the text of the header and its parsed form.
+// These constants estimate the memory that an HTTP/1 header uses during its request. The first 4 KiB are included in the fixed cost of
+// a connection (connMemory). Each further byte counts twice, because the server keeps both the raw and the parsed header.
 const smallHeader, headerCopies = 4 << 10, 2
 
 func (c *Account) countHeader(bytes int64) {

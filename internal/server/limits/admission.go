@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// logTime limits repeated log lines, for example about one caller. It contains the time of the last line, in seconds since 1970.
+// logTime is the time at which a message was last logged, in seconds since 1970. It is used to limit how often the message is repeated.
 type logTime struct{ atomic.Int64 }
 
 // due returns true at most once per minute.
@@ -87,8 +87,8 @@ func acquire(count *atomic.Int64, limit int64) bool {
 	return true
 }
 
-// checkMemory returns an error if the connection c may not use more of the memory that all clients share. For [errors.Is], the error
-// matches the parameter kind.
+// checkMemory returns an error if the connection c may not use more of the memory that all clients share. The error wraps the given
+// sentinel error.
 func (l *Limits) checkMemory(c *Account, kind *kv.Error) error {
 	if l.open.admit(c) {
 		return nil
@@ -112,8 +112,8 @@ func (l *Limits) addStream(s sender) error {
 	return nil
 }
 
-// OpenEvents counts an event stream of the HTTP API as one stream and one watch of its caller. It returns an error if this exceeds a
-// limit; the caller must pass that error to [Limits.Failed]. Otherwise the caller must call release when the stream has ended.
+// OpenEvents counts a new HTTP event stream towards the client's limits for streams and for watches. Call release() when the stream
+// ends. If a limit is exceeded, OpenEvents returns an error, which must be passed to [Limits.Failed].
 func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release func(), err error) {
 	s := l.identify(ctx, client)
 	if err := l.addStream(s); err != nil {

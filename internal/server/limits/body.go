@@ -55,8 +55,8 @@ func (b *minRateBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// LimitBody applies the minimum transfer rate and the limit for incomplete messages to the body of
-// r. maxBytes limits its size, unless it is 0. The caller must call release when the request has ended.
+// LimitBody wraps r.Body to enforce three limits: the minimum transfer rate, the memory limit for partly received requests, and the
+// size maxBytes (0 means any size). The caller must call release() when the request has ended.
 func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int64) (release func()) {
 	c := http.NewResponseController(w)
 	large, _ := r.Body.(*largeBody)
@@ -70,9 +70,10 @@ func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int6
 	return held.source.Release
 }
 
-// LimitStreamBody applies the limit for incomplete messages to a request whose body consists of many
-// messages. The reader must call the method MessageComplete of r.Body after each message. abort must
-// end the request, and the caller must call release when the request has ended.
+// LimitStreamBody limits the memory for partly received messages in a streamed request body. It replaces r.Body; call the new body's
+// method MessageComplete after reading each message.
+//
+// The callback abort must end the request. Call the returned function when the request has ended.
 func (l *Limits) LimitStreamBody(r *http.Request, abort func()) (release func()) {
 	held := l.incomplete.newBody(r.Body, abort)
 	r.Body = held

@@ -6,10 +6,9 @@ import (
 	"time"
 )
 
-// A callerTable is a set-associative cache. It has a fixed size, so its memory does not grow with
-// the number of callers. The table is divided into shards with one lock each, and each shard
-// contains sets of entries. In its set, a new caller evicts the entry with the lowest value.
-// A seeded hash selects the set, so that a client cannot choose which entry is evicted.
+// A callerTable is a hash table of fixed size, so more callers need no more memory. It has 64 shards with one lock each. A shard has 64
+// buckets (tableSets) of 8 entries (tableWays). In a full bucket, a new caller evicts the entry with the lowest callerEntry.value. The
+// hash is seeded, so a client cannot choose whom it evicts.
 const (
 	tableShards = 64
 	tableSets   = 64
@@ -71,9 +70,10 @@ func (t *callerTable) addressKey(a address) uint64 {
 	return max(1, maphash.Bytes(t.seed, bytes[:]))
 }
 
-// rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371, annex A, virtual scheduling). It
-// stores two numbers per caller. callerEntry.value is the time from which the caller may again send a full burst of requests.
-// callerEntry.extra is the interval between two requests at the caller's rate. It is stored to detect that the rate has changed.
+// rateLimiter limits each client's request rate with the generic cell rate algorithm (ITU-T I.371, annex A, virtual scheduling).
+//
+// callerEntry.value stores when the client may send a full burst again. callerEntry.extra stores the client's permitted interval
+// between requests, to detect a change of its limit.
 type rateLimiter struct {
 	*callerTable
 	epoch           time.Time
@@ -90,8 +90,8 @@ func newRateLimiter(perSecond float64, burst int) *rateLimiter {
 	return &rateLimiter{callerTable: newCallerTable(), epoch: time.Now(), interval: interval, burst: interval * time.Duration(burst)}
 }
 
-// take admits one request of the caller with this key and returns 0. If the caller has reached
-// the limit, take returns how long the caller must wait, and does not admit the request.
+// take admits one request of a client, and returns 0. If the client has reached its rate limit, take instead returns how long the
+// client must wait. The argument identifies the client.
 func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	if r.interval == 0 {
 		return 0
@@ -100,9 +100,8 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	return wait
 }
 
-// reserve applies a rate limit of one request per interval to the caller with this key. It schedules a request after the caller's
-// earlier requests, and returns how long the request must wait. The parameter longest is the maximum wait. If the request would have
-// to wait longer, reserve does not schedule it, and ok is false.
+// reserve returns how long a request must wait so that its caller stays within one request per interval. key identifies the caller. If
+// the wait would exceed the maximum (longest), ok is false and the request is not counted.
 func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration) (wait time.Duration, ok bool) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)

@@ -52,9 +52,10 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
-		// If the access token has its own rate limit, decode a range request before applying this limit, because the content of the
-		// request determines which rate applies. For other requests, apply the rate limit before they are received. Otherwise a large
-		// write would occupy the memory that all callers share while the rate limit delays it.
+		// Apply the rate limit before receiving the request, so that a large write uses no shared memory while it waits.
+		//
+		// The exception is a range request from an access token with its own rate limits. The content of that request decides which
+		// limit applies, so decode it first.
 		if isRange && l.hasOwnRate(s) {
 			decode = l.admitDecoded(ctx, s, decode)
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
@@ -80,8 +81,8 @@ func (l *Limits) hasOwnRate(s sender) bool {
 	return own.Rate > 0
 }
 
-// admitDecoded returns a function that decodes a request and then applies the rate limit. It is for requests whose rate
-// class depends on their content.
+// admitDecoded wraps a request decoder, so that the rate limit is checked after decoding. Use it if the content of the request
+// determines which limit applies.
 func (l *Limits) admitDecoded(ctx context.Context, s sender, decode func(any) error) func(any) error {
 	return func(request any) error {
 		invalid := decode(request)
@@ -120,9 +121,10 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	return err
 }
 
-// ServeCalls serves a gRPC stream that carries many unary calls of a client. Such a stream does not count towards Config.Streams. The
-// function serve receives two views of this stream. It must read from the first, which applies no rate limit, because the handler of
-// each call does that. It must write to the second, which detects a client that does not read its responses.
+// ServeCalls serves a gRPC stream that carries many unary calls. The stream does not count towards Config.Streams.
+//
+// The callback gets two wrappers of the stream. It must read from the first and write to the second. The first has no rate limit,
+// because each call is limited separately. The second detects a client that stops reading.
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
@@ -137,9 +139,8 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, s)
 }
 
-// endsWithContext lists the gRPC methods whose handler returns when the context of the stream ends.
-// The handlers of other methods can block in SendMsg until the stream itself ends. serveStream
-// therefore does not wait for those handlers after the context has ended.
+// endsWithContext lists the gRPC methods whose handlers return as soon as their context is canceled. After a cancellation, serveStream
+// waits only for these handlers. Other handlers can stay blocked in SendMsg until the stream is closed.
 var endsWithContext = map[string]bool{
 	"/etcdserverpb.Watch/Watch":          true,
 	"/etcdserverpb.Lease/LeaseKeepAlive": true,

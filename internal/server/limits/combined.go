@@ -10,8 +10,8 @@ import (
 // requestCopies estimates the memory of a small request: the request needs this many times its encoded size.
 const requestCopies = 4
 
-// CallMemory returns the object with which a stream of the method KVStream.Combined reserves memory for the calls that it carries. ctx is
-// the context of the stream.
+// CallMemory returns the memory account of the client connection that carries a KVStream.Combined stream. The calls on that stream
+// reserve their memory in this account. ctx is the stream's context.
 func (l *Limits) CallMemory(ctx context.Context) kvstream.Memory {
 	return callMemory{l.open.get(etcdapi.OriginOf(ctx).Conn)}
 }
@@ -24,8 +24,8 @@ func (m callMemory) ReserveCall(requestBytes int) int64 {
 	if m.account == nil {
 		return 0
 	}
-	// Refuse the call as soon as memory is scarce, before the memory budget of all clients is used up. Other clients need the rest
-	// of the budget, and the server would otherwise have to close connections to free memory for them.
+	// All clients share one memory budget. Refuse the call if little of it would remain for the other clients. If the budget ran out,
+	// the server would have to close connections.
 	t, bytes := m.account.table, int64(CallMemory+requestCopies*requestBytes)
 	if isScarce(t.used.Load()+bytes, t.budget.Load()) {
 		return 0

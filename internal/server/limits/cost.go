@@ -19,13 +19,14 @@ import (
 )
 
 const (
-	// A response of at least largeResponse bytes is large; the pages that Concord's clients read are smaller. The diagnosis
-	// reports a caller whose recent large responses add up to largeTotal bytes.
+	// A response is large if it has at least largeResponse bytes. Concord's clients stay below this size when they paginate. A caller
+	// is reported as a problem once its recent large responses add up to largeTotal bytes.
 	largeResponse, largeTotal = 6 << 20, 20 << 20
 	maxAddresses              = 4
 )
 
-// cost contains the time, the bytes, the recent addresses and the refused requests of one caller.
+// cost contains the usage statistics of one caller: the total duration and size of its requests, its recent addresses, and counts of
+// refused requests.
 type cost struct {
 	nanos, bytes atomic.Int64
 	// origins contains recent connections of the caller. The index is the connection ID modulo maxAddresses.
@@ -36,8 +37,8 @@ type cost struct {
 	refusals map[string]int64
 }
 
-// noteOrigin records the connection of a request in s.origins, so that the caller's recent addresses can be reported. Because an atomic
-// write in each request would be slow, it overwrites an existing entry only for a newer connection, or once in 1021 requests.
+// noteOrigin records where a request came from, so that reports can list the caller's recent addresses. An atomic write for every
+// request would be slow. A recorded address is therefore replaced only for a newer connection, or once in 1021 requests.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
@@ -55,9 +56,8 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report returns the resources that the caller has used. The result starts as a copy of the argument, which is the last periodic
-// measurement of the caller, or nil if there is none. report then fills in the total time and bytes, the recent addresses, and the
-// counts of refused requests.
+// report returns the resources that one client has used. It copies the last periodic measurement, which may be nil, and fills in the
+// current totals.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()

@@ -23,7 +23,7 @@ const (
 
 type elementCounter struct {
 	pool *Pool
-	// most is the maximum number of operations and conditions in one transaction. It is derived from the member's memory limit.
+	// The field most limits the number of operations and conditions in one transaction. It is derived from the member's memory limit.
 	most int64
 	// nested is true if the JSON format allows nested transactions. In this case, every
 	// JSON object and array counts as an operation.
@@ -74,10 +74,8 @@ func (e *elementCounter) add(text []byte) {
 	}
 }
 
-// admitElements counts the operations and conditions in text, which is the next part of a JSON
-// transaction. When the count exceeds fewElements, admitElements reserves memory. It reserves
-// enough for the counted elements and for as many elements as the rest of the request body can
-// contain.
+// admitElements counts the operations and conditions in the next chunk of a JSON transaction. Once the total exceeds fewElements, it
+// reserves memory for decoding them. The reservation also covers the worst case for the unread rest of the request.
 func (b *largeBody) admitElements(text []byte) (err error) {
 	e := b.elements
 	switch e.add(text); {

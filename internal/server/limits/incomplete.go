@@ -8,10 +8,11 @@ import (
 	"time"
 )
 
-// incompleteLimit limits the memory of partly received client messages. The per-caller limits cannot do this, because the server
-// identifies the caller only after gRPC has buffered the whole message. Above the limit, the server closes gRPC connections and
-// HTTP/1 requests. It first closes the one with the highest product of buffered bytes and their age. Clients that send quickly are
-// therefore closed last.
+// incompleteLimit limits the total memory of partly received client messages. Per-caller limits do not help here, because the caller is
+// unknown until gRPC has buffered the whole message.
+//
+// Above the limit, the server closes gRPC connections and HTTP/1 requests. It starts with the highest value of (buffered bytes * age),
+// so fast clients are closed last.
 type incompleteLimit struct {
 	// Set by newIncompleteLimit, then read only.
 	max     int64 // bytes; 0 is no limit
@@ -25,17 +26,16 @@ type incompleteLimit struct {
 	sources map[*Source]struct{} // all sources that have had incomplete messages
 }
 
-// Above the limit, the server first closes the connection or request with the highest product of
-// buffered bytes and age. The server adds minAge to each age, so that the product is not 0 for a
-// large message that has only just arrived. minAge is small, so that the server still closes
-// stalled clients before clients that send quickly.
+// minAge helps to choose which client to disconnect when partly received messages use too much memory. The client with the highest
+// bytes * (age + minAge) goes first. Without minAge, even a huge message would count as 0 while it is new. minAge is small, so that
+// stalled clients still go before fast ones.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {
 	return &incompleteLimit{max: most, epoch: time.Now(), onClose: tell, sources: map[*Source]struct{}{}}
 }
 
-// Source counts the incomplete messages of one gRPC connection or one HTTP/1 request body.
+// Source counts the bytes of partly received messages, for one gRPC connection or one HTTP/1 request body.
 type Source struct {
 	limit       *incompleteLimit
 	closeSource func() // closes the source; called at most once
@@ -53,20 +53,20 @@ func (c *Account) NewSource() *Source {
 	return &Source{limit: c.limits.incomplete, closeSource: c.pendingWrite.abort}
 }
 
-// Count sets the number of buffered bytes to n. If the result is true, the limit is exceeded, and
-// the caller must call Enforce after it has released its own locks.
+// Count records that n bytes of incomplete messages are now buffered. It returns true if the memory limit for such messages is
+// exceeded. The caller must then release its own locks and call Enforce.
 func (a *Source) Count(n int64) (full bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.setLocked(n)
 }
 
-// Register makes this connection or request a candidate for being closed when partly received messages exceed their memory limit. Call it
-// once, when the source has buffered bytes for the first time.
+// Register allows the server to close this source when partly received messages use too much memory. Call it once, when the source
+// first buffers data.
 func (a *Source) Register() { a.limit.add(a) }
 
-// Enforce closes connections and requests until the partly received messages of all clients are within their memory limit. It can also
-// close the connection or request of the receiver a.
+// Enforce applies the server-wide memory limit for partly received messages. While the limit is exceeded, it closes connections and
+// requests. It may close this Source's connection or request too.
 func (a *Source) Enforce() { a.limit.closeLargest() }
 
 func (a *Source) set(n int64) {
@@ -111,8 +111,8 @@ func (l *incompleteLimit) add(a *Source) {
 	}
 }
 
-// closeLargest closes connections and requests until the partly received messages of all clients are within their memory limit. It starts
-// with the one that has the highest product of buffered bytes and their age.
+// closeLargest frees the memory of partly received messages until their total is within the limit. It does so by closing connections
+// and requests. Those with the highest cost go first, where cost = buffered bytes * age.
 func (l *incompleteLimit) closeLargest() {
 	var late []*Source
 	l.mu.Lock()
@@ -142,8 +142,8 @@ func (l *incompleteLimit) closeLargest() {
 	}
 }
 
-// countedBody counts the buffered bytes of an HTTP/1 request body until they
-// form a complete message.
+// countedBody wraps an HTTP/1 request body. It counts the received bytes of the current message, which stay in memory until the message
+// is complete.
 type countedBody struct {
 	io.ReadCloser
 	source Source
@@ -186,7 +186,8 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// MessageComplete releases the memory of the bytes that were read so far.
+// MessageComplete marks the end of a message in the request body. The bytes read so far no longer count towards the memory limit for
+// incomplete messages.
 func (b *countedBody) MessageComplete() {
 	b.read = 0
 	if b.added {

@@ -12,10 +12,10 @@ const (
 	// SmallMessage is the size in bytes up to which the server accepts a message without checking how much memory it needs. Such a
 	// message is no larger than the buffers of its connection, and uses at most about 2 MiB when it is decoded.
 	SmallMessage = 16 << 10
-	// LargeMessage is the size above which a request waits for memory from [Limits.Requests].
+	// LargeMessage is a size in bytes. A larger request must wait until it can reserve memory from [Limits.Requests].
 	LargeMessage = 256 << 10
-	// RequestCopies is the memory of a large gRPC request relative to its size: the server holds
-	// both the received bytes and the decoded message.
+	// RequestCopies is a factor: a large gRPC request needs this many times its size in memory. The server holds both the received
+	// bytes and the decoded message.
 	RequestCopies = 2
 	// requestCopiesJSON is the memory that a large HTTP request needs, as a multiple of the size of its body.
 	requestCopiesJSON = 4

@@ -39,8 +39,8 @@ type Options struct {
 	Connections int
 	// Logger may be nil.
 	Logger *slog.Logger
-	// Stats provides the memory limit of the member; nil means that it has none. Cluster provides the
-	// size of its data, and is required with Stats.
+	// Stats provides the memory limit of the member. If Stats is nil, there is no limit. Otherwise Cluster must be set too; it provides
+	// the size of the member's data.
 	Stats   kv.StatsReporter
 	Cluster kv.Cluster
 	// TokenLimits returns the limits of the access token that mark identifies; see [kv.Capabilities.TokenLimits]. It may be nil.
@@ -131,8 +131,8 @@ type Usage struct {
 	Connections int64
 	// IncompleteBytes is the memory of partly received messages.
 	IncompleteBytes int64
-	// ConnectionBytes is the memory that counts towards the memory budget of all clients, for example for watches and queued messages. The
-	// fixed estimates for each connection and each call are included only if the member has a memory limit.
+	// ConnectionBytes is how much of the clients' shared memory budget is in use, for example by watches and queued messages. If the
+	// member has a memory limit, it also includes a fixed amount per connection and per call.
 	ConnectionBytes int64
 }
 
@@ -156,8 +156,8 @@ func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 	}
 }
 
-// callerShed logs that the server has closed connections because all clients together had reached a connection or memory limit. s describes
-// the caller that owned these connections; it was chosen because it used the most.
+// callerShed logs that the server has closed connections of the caller s. The server does this to its heaviest caller when it reaches
+// its limit for connections or memory.
 func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	if who := s.largest.owner.Load(); who == nil || who.lastShed.due() {
 		l.log.Warn("closed connections of the caller that uses the most", "cause", cause, "caller", s.largest.callerName(),
@@ -165,8 +165,8 @@ func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	}
 }
 
-// connectionClosed reports that the limit for incomplete messages has closed a connection, for the
-// n-th time. It logs a warning only if n is a power of two.
+// connectionClosed records that the server has closed a connection to free the memory of partly received messages. n counts all such
+// connections so far. A warning is logged only for n = 1, 2, 4, 8 and so on.
 func (l *Limits) connectionClosed(n uint64) {
 	l.limitReached("arriving", l.cfg.ArrivingBytes)
 	if n&(n-1) == 0 {

@@ -16,13 +16,12 @@ import (
 //     from any address, but never rejected. A user with the right password can
 //     therefore always log in from another address.
 const (
-	// After freeFailuresPerAddress failed logins from an address, further logins from it are
-	// rejected. After freeFailuresPerUser failed logins of a user, further logins of this user are
-	// delayed.
+	// These constants are the numbers of failed logins that have no penalty. Beyond them, logins from the same address are rejected for
+	// some time, and logins of the same user are delayed.
 	freeFailuresPerAddress = 10
 	freeFailuresPerUser    = 5
-	// The time for which logins are rejected or delayed starts at the minimum below. It doubles
-	// with each further failed login, up to the maximum.
+	// These constants limit how long logins are rejected or delayed after too many failures. The duration starts at the minimum, and
+	// doubles with each further failure up to the maximum.
 	minRejection = time.Second
 	maxRejection = time.Minute
 	minDelay     = 50 * time.Millisecond
@@ -48,8 +47,8 @@ func newLoginLimiter() *loginLimiter {
 	}
 }
 
-// failures returns the number of recent failed logins of the caller with this key, and the time of
-// the last one.
+// failures returns the number of recent failed logins, and the time of the last one. The key identifies a client address or a user in
+// the table t.
 func (l *loginLimiter) failures(t *callerTable, key uint64) (count int64, last time.Duration) {
 	p, lock := t.lock(key)
 	defer lock.Unlock()
@@ -66,8 +65,8 @@ func (l *loginLimiter) addFailure(t *callerTable, key uint64) {
 	p.extra++
 }
 
-// backOff returns how long to reject or delay logins after failed logins. The parameter count is the number of failed logins. The
-// parameter free is the number of failures at which the back-off starts; below it, the result is 0.
+// backOff returns how long logins are rejected or delayed after count failed logins. The result is 0 while count < free. It then starts
+// at the minimum (least), and doubles with each failure up to the maximum (most).
 func backOff(count, free int64, least, most time.Duration) time.Duration {
 	over := count - free
 	if over < 0 {

@@ -11,10 +11,9 @@ import (
 )
 
 const (
-	// These constants define the memory budget that all clients share. The budget is 13/16 of the
-	// memory limit, minus the size of the stored data, minus processMemory. It is never less than
-	// 1/resources.ClientMemoryDivisor of the memory limit. The fraction 13/16 is below 7/8, where the member starts
-	// to reject writes.
+	// processMemory is the memory in bytes that is reserved for the process itself. The budget for all clients is: 13/16 * memory limit
+	// - stored data - processMemory. The factor must stay below 7/8, because the member rejects writes at 7/8 of its limit. The minimum
+	// budget is memory limit / resources.ClientMemoryDivisor.
 	processMemory = 48 << 20
 )
 

@@ -33,7 +33,8 @@ type Pool struct {
 
 	used    atomic.Int64 // reserved bytes
 	waiting atomic.Int64 // calls that wait for memory
-	// largest is the number of bytes that the process can still provide for reservations, or 0 if this number is unknown.
+	// largest is the size in bytes of the largest reservation that is possible now, or 0 if unknown. It can fall below the pool's size
+	// when the member is short of memory.
 	largest atomic.Int64
 
 	mu   sync.Mutex
@@ -42,8 +43,7 @@ type Pool struct {
 	turns map[uint64]*turn
 }
 
-// A turn is the queue of the waiting calls of one client address. Only the first call in the queue
-// waits for memory from the pool. The other calls wait until they are first.
+// A turn makes the calls from one client address queue up for memory. Only the first call in this queue competes for the pool's memory.
 type turn struct {
 	first *semaphore.Weighted
 	calls int // guarded by the mutex of the pool
@@ -79,12 +79,11 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // Waiting returns the number of calls that wait for memory.
 func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 
-// Transferred records that the whole request has arrived. From then on, the time that passes does not count as a slow transfer by
-// the client.
+// Transferred records that the whole request has arrived. After this call, the client can no longer count as too slow in sending it.
 func (r *Reservation) Transferred() { r.transferred.Store(true) }
 
-// shareOf returns the number of units that a reservation of size bytes takes from the semaphore p.free. Normally a unit is one byte. If the
-// stored data leaves less free memory than the size of the pool, each byte takes more units, so that fewer reservations fit.
+// shareOf returns how much of the pool a reservation of the given size takes. Normally this is the size itself. It is scaled up when
+// memory is scarce: if only half of the pool's memory is really available, each reservation counts twice.
 func (p *Pool) shareOf(size int64) int64 {
 	if left := p.largest.Load(); left > 0 && left < p.max {
 		size = int64(float64(size) * float64(p.max) / float64(left))
@@ -122,9 +121,8 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 	return p.add(c, size, share), nil
 }
 
-// joinQueue adds a call to the queue of the calls from one client address that wait for memory. The call stays in the queue until it
-// calls the returned function. It must acquire the returned semaphore before it requests memory, so that only one call per address
-// competes for the pool.
+// joinQueue makes the calls from one client address take turns at requesting memory from the pool. Acquire the returned semaphore
+// before requesting memory. Call the returned function afterwards.
 func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -207,7 +205,7 @@ func (p *Pool) slowConns(now time.Time) (slow []*Account) {
 	return slow
 }
 
-// isStalled reports whether the client of r has sent no data of large requests for longer than p.StallGrace.
+// isStalled reports whether the client of r has stopped uploading its large requests for longer than p.StallGrace.
 func (p *Pool) isStalled(r *Reservation, now time.Time) bool {
 	if n := r.conn.largeBytes.Load(); n != r.received {
 		r.received, r.receivedAt = n, now

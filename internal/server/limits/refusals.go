@@ -44,9 +44,8 @@ type episodes struct {
 	all map[[3]string]*episode
 }
 
-// add counts one occurrence of a problem for 'concord doctor'. Recent occurrences with the same kind, subject and reason are grouped
-// in one [episode]. add passes this episode to the callback, which must set its description and its advice. The callback returns true
-// if [Limits.Findings] should report the episode.
+// add counts one occurrence of a problem for 'concord doctor'. Recent occurrences with the same kind, subject and reason form one
+// [episode]. The callback must set the episode's description and advice, and return whether [Limits.Findings] should report it.
 func (s *episodes) add(kind, subject, reason string, amount int64, describe func(*episode) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,9 +80,8 @@ func (l *Limits) Findings() (found []kv.Finding) {
 	return found
 }
 
-// refusalTexts maps the error of a refused request to the texts of the diagnosis: the cause, and advice for the operator. If
-// several entries match, the last one applies. The diagnosis does not use the error's own message, because the message can contain
-// keys.
+// refusalTexts explains rejected requests to the operator: it maps each error to a cause and to advice. If several entries match, the
+// last one applies. The error's own message is not shown, because it can reveal the names of stored keys.
 var refusalTexts = []struct {
 	err         error
 	cause, next string
@@ -100,8 +98,8 @@ var refusalTexts = []struct {
 	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
 }
 
-// Failed records the error of a request that the limits had admitted. It ignores the error unless the member has refused the
-// request, for example because of a quota or a missing permission.
+// Failed is called when the server has admitted a request, but the request has then failed. It counts errors that refuse the request,
+// such as an exceeded quota or a missing permission. It ignores other errors.
 func (l *Limits) Failed(c gate.Client, err error) {
 	if kv.CodeOf(err) == kv.ResourceExhausted {
 		_ = l.reject(l.recognize(c), err)
@@ -116,7 +114,7 @@ func (l *Limits) failedCall(c gate.Client, err error) {
 		return
 	}
 	cause := cmp.Or(wire.FromStatus(status.Convert(err)), err)
-	// These two errors were already counted when the limits rejected the request.
+	// Do not count rejections by a rate limit or for a suspended token here. They were counted when the request was rejected.
 	if !errors.Is(cause, kv.ErrRateLimited) && !errors.Is(cause, kv.ErrTokenSuspended) {
 		l.Failed(c, cause)
 	}

@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// maxCallers and maxTokens limit a callerRegistry to about 16 MiB. Callers with open streams are not evicted, so their
-	// number can exceed maxCallers. Each of them needs a connection, and the memory limit restricts the connections.
+	// maxCallers and maxTokens limit the entries of a callerRegistry, to keep it at about 16 MiB. maxCallers is a soft limit: callers
+	// with open streams are never evicted. Each of these callers needs a connection, and the memory limit bounds the number of
+	// connections.
 	maxCallers, maxTokens = 1 << 14, 1 << 15
 	// evictionSample is the number of callers that a full registry examines to choose one for eviction.
 	evictionSample = 16
@@ -23,8 +24,8 @@ const (
 	rateInterval = 2 * time.Second
 	// forgetAfter is the time after which an inactive caller is removed.
 	forgetAfter = time.Hour
-	// lookupTimeout is the timeout for verifying a token that the server has not seen before. It is short because the verification
-	// needs a quorum. Without a quorum, it would otherwise delay even the requests that need none.
+	// lookupTimeout is the timeout for verifying a token that the server has not seen before. This verification blocks while the
+	// cluster has no quorum. A long timeout would then delay even the requests that work without a quorum.
 	lookupTimeout = time.Second
 	addressPrefix = "address:"
 )
@@ -55,11 +56,11 @@ type sender struct {
 	from  gate.Origin
 }
 
-// verifiedToken is the cached result of verifying a token. key identifies the token's caller in the callerRegistry. mark identifies an
-// access token (see [kv.TokenID.Mark]), and is 0 for other tokens.
+// verifiedToken is the cached result of verifying a token. verifiedToken.key identifies the token's owner in the callerRegistry.
+// verifiedToken.mark is the short ID of an access token ([kv.TokenID.Mark]), or 0 for other tokens.
 type verifiedToken struct{ key, mark uint64 }
 
-// callerRegistry contains the recent callers of a server.
+// callerRegistry tracks the clients that have recently sent requests to the server.
 type callerRegistry struct {
 	mu       sync.RWMutex
 	byKey    map[uint64]*caller
@@ -71,7 +72,7 @@ func newCallerRegistry() *callerRegistry {
 	return &callerRegistry{byKey: map[uint64]*caller{}, tokens: map[uint64]verifiedToken{}, measured: time.Now()}
 }
 
-// get returns the caller with this key, and adds the caller if it is missing. Only in that case does get call the function name.
+// get returns the caller with the given key. If there is none, it adds one, and only then calls name() to get its name.
 func (r *callerRegistry) get(key uint64, name func() string) *caller {
 	r.mu.RLock()
 	c := r.byKey[key]
@@ -111,8 +112,7 @@ func (r *callerRegistry) evict() bool {
 	return least != nil
 }
 
-// ofToken returns the sender that addToken has stored for the token with this hash. If the token is unknown, the field caller of
-// the result is nil.
+// ofToken looks up who uses the token with this hash; addToken stores these entries. For an unknown token, it returns the zero value.
 func (r *callerRegistry) ofToken(hash uint64) sender {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -182,8 +182,8 @@ func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	return s
 }
 
-// recognize returns who has sent a request that the limits have already admitted. Unlike [Limits.identify], it never verifies a token:
-// a client whose token was not verified earlier is identified by its address.
+// recognize returns the sender of a request that was already admitted. Unlike [Limits.identify], it never verifies a token. If the
+// token is not yet known, it identifies the client by its address.
 func (l *Limits) recognize(c gate.Client) sender {
 	s := l.known(c)
 	if s.caller == nil {
@@ -193,8 +193,8 @@ func (l *Limits) recognize(c gate.Client) sender {
 	return s
 }
 
-// known returns the sender of a request without verifying a token. If the token was not verified earlier, the field caller
-// of the result is nil.
+// known identifies the sender of a request without verifying its token. It recognizes only tokens that were verified earlier. For any
+// other token, [sender.caller] is nil in the result.
 func (l *Limits) known(c gate.Client) sender {
 	if c.Token == "" && c.Certificate != "" {
 		return l.named(auth.CallerName(c.Certificate, true))

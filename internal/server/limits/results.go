@@ -10,9 +10,8 @@ import (
 )
 
 const (
-	// These divisors limit the memory for the results of reads. All results together may use 1/resultShare of the member's memory
-	// limit. A single larger result is still allowed if it makes the process exceed its memory limit by at most 1/singleShare of the
-	// limit.
+	// These divisors of the member's memory limit bound the memory for read results. All results together may use half of the limit.
+	// One large result may use more, as long as the process exceeds the limit by at most an eighth.
 	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
@@ -21,7 +20,7 @@ const (
 	resultCopiesJSON = 10
 )
 
-// clientMemory is the memory of the calls of one client connection. It implements [gate.StreamMemory].
+// clientMemory reserves memory for the calls on one client connection. It implements [gate.StreamMemory].
 type clientMemory struct {
 	limits  *Limits
 	conn    *Account // nil if it is unknown
@@ -40,8 +39,8 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	}
 	m := l.memoryOf(from)
 	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
-	// For the JSON gateway, Pool.releaseConn releases the memory after the HTTP response. If the
-	// connection is already closed, the caller must release the memory.
+	// The JSON gateway needs the memory until it has sent the HTTP response; Pool.releaseConn then releases it. So return a no-op. If
+	// the connection is already closed, the caller must release the memory as usual.
 	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
 		return func() {}, nil
 	}
@@ -56,7 +55,7 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 }
 
 // reserve reserves memory for the result of a read. It returns an error if the result is too large for the member's memory limit. The
-// parameter next is the advice for the client that this error contains.
+// last argument is added to this error as advice for the client.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.Results
 	size := bytes * resultCopies
@@ -97,8 +96,8 @@ func (m clientMemory) AfterDelivery(f func()) {
 	}
 }
 
-// ResponseSentFunc returns a function to call after the JSON gateway has sent a response on the connection id. The function releases the
-// memory that was reserved for the responses of this connection.
+// ResponseSentFunc returns a function that releases the memory reserved for responses on the given connection. The JSON gateway calls
+// that function after it has sent a response.
 func (l *Limits) ResponseSentFunc(id gate.ConnID) func() {
 	c := l.open.get(id)
 	if c == nil {

@@ -69,7 +69,7 @@ func (t *connTable) sum() (shares callerShares, total, idle int64) {
 	return shares, total, idle
 }
 
-// total returns the memory use of all connections, like the second result of sum, but allocates no memory.
+// total returns the memory use of all connections, in bytes. Unlike [connTable.sum], it does not allocate.
 func (t *connTable) total() (bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -93,8 +93,8 @@ func (all callerShares) heaviest() *callerShare {
 	return most
 }
 
-// busiest returns the busy connections of the caller that has the most of them. A connection is busy while it has calls in
-// progress. The result is empty unless this caller has more than closeBatch busy connections.
+// busiest finds the caller with the most busy connections, and returns these connections. A connection is busy while it has calls in
+// progress. The result is empty if no caller has more than closeBatch of them.
 func (t *connTable) busiest() *callerShare {
 	shares, _, _ := t.sum()
 	most := new(callerShare)
@@ -106,8 +106,8 @@ func (t *connTable) busiest() *callerShare {
 	return most
 }
 
-// shedBusiest finds the caller that has the most connections with calls in progress. If their number exceeds the parameter tolerated,
-// shedBusiest closes some of them. It returns the number of closed connections.
+// shedBusiest closes some connections of the client that has the most active connections, and returns how many it has closed. It does
+// nothing if that client has no more than the tolerated number.
 func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	s := t.busiest()
 	if len(s.conns) <= tolerated {
@@ -116,12 +116,12 @@ func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	return t.reportShed(s, cause, t.closeBusy(s.conns, closeBatch*connMemory))
 }
 
-// searchPause is the time for which shedAtAddress does nothing after a scan that has closed no connection. The scan examines
-// all connections, and the pause keeps the rejection of a connection cheap.
+// searchPause is how long shedAtAddress skips its search after it has found no connection to close. The search scans all connections,
+// so it is too expensive to repeat for each rejected connection.
 const searchPause = 100 * time.Millisecond
 
-// shedAtAddress counts the connections of each user or token from the given client address. If a count exceeds the parameter
-// tolerated, it closes some connections of that user or token. It returns the number of closed connections.
+// shedAtAddress frees connections for one client address. It looks for users or tokens that have more than the tolerated number of
+// connections from this address. It closes some of their connections, and returns how many.
 func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	if last := t.lastSearch.Load(); last != nil && time.Since(*last) < searchPause {
 		return 0
@@ -158,17 +158,18 @@ func (t *connTable) reportShed(s *callerShare, cause string, closed int) int {
 	return closed
 }
 
-// scarcity identifies the callers that use the most memory while memory is scarce. connTable.admit restricts their new streams and
-// watches. A scarcity is immutable.
+// scarcity lists the clients that use the most memory during a memory shortage. connTable.admit restricts the new streams and watches
+// of these clients. A scarcity is immutable.
 type scarcity struct {
-	// threshold is the memory use, in bytes, from which a caller counts as a heavy user. It is half of the highest use of any caller.
+	// A client counts as a heavy user if it uses at least threshold bytes of memory. This is half of what the largest client uses.
 	threshold int64
-	// heavy contains the callers that use at least threshold bytes. It maps each caller's key to the memory use of the caller's
+	// heavy has an entry for each caller whose total memory use reaches the threshold. The value is the memory use of that caller's
 	// largest connection.
 	heavy map[uint64]int64
 }
 
-// newScarcity determines which callers in shares use the most memory. It returns nil if no connection has a call in progress.
+// newScarcity finds the callers that use at least half as much memory as the heaviest caller. It returns nil if no calls are in
+// progress.
 func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	if len(shares) == 0 {
 		return nil
@@ -182,9 +183,9 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether the client may open another stream or watch on the connection c. While memory is scarce, it returns false for
-// the callers that use the most memory. There is an exception if c itself uses little memory, because c may then belong to another
-// program that only has the same credentials.
+// admit reports whether the connection c may open another stream or watch. While memory is scarce, it refuses the callers that use the
+// most memory. A connection of such a caller is still admitted if it uses little memory itself. It may belong to another application
+// with the same credentials.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {
 		return true
@@ -195,7 +196,8 @@ func (t *connTable) admit(c *Account) bool {
 		}
 		return c.usage.bytes() < s.threshold
 	}
-	// Also check the current memory use, because a fast client can use up the memory budget before limitMemory has set t.scarce.
+	// t.scarce can be outdated: a fast client can use up the memory budget before limitMemory runs again. So also check the current
+	// memory use.
 	used := t.used.Load()
 	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
 }

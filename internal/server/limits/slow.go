@@ -7,16 +7,14 @@ import (
 	"time"
 )
 
-// slowReaderChecks is how often the server checks for blocked writes within the duration
-// Config.SlowReader.
+// The server checks for blocked writes to clients at an interval of Config.SlowReader / slowReaderChecks.
 const slowReaderChecks = 4
 
-// slowReaders aborts writes that block for too long because the client does not read. To keep
-// writes fast, it uses the counter tick instead of the system clock. A write then
-// needs only one atomic store when it starts and one when it ends.
+// slowReaders aborts writes that block for too long because the client does not read. It measures time with a coarse counter instead of
+// the system clock. Timing a write thus costs only two atomic stores.
 type slowReaders struct {
 	interval time.Duration
-	// tick is a coarse clock for pendingWrite.since. It advances once per interval.
+	// tick is a counter that serves as a cheap clock for timing blocked writes. It increases once per slowReaders.interval.
 	tick atomic.Uint64
 
 	mu     sync.Mutex

@@ -35,8 +35,8 @@ type connTable struct {
 
 	mu   sync.Mutex
 	open map[uint64]*Account // by ID
-	// descriptors is the lowest file descriptor number that is reserved for files and for connections to other members, instead of for
-	// client connections. 0 means that no file descriptors are reserved.
+	// descriptors limits client connections to file descriptor numbers below this value; 0 means no limit. The remaining descriptors
+	// are reserved for files and for connections to other members.
 	descriptors int
 
 	// budget is the number of bytes that all clients together may use, or 0 for no limit.
@@ -127,8 +127,8 @@ func (u *connUsage) bytes() int64 {
 	return connMemory + u.calls.Load()*CallMemory + u.watches.Load()*watchMemory + u.other.Load()
 }
 
-// needsDescriptor reports whether file descriptors are scarce. That is the case if the descriptor of the client connection c is one of
-// those that are reserved for files and for connections to other members.
+// needsDescriptor reports whether the process is running out of file descriptors. The highest descriptor numbers are reserved for files
+// and peer connections. The result is true if the client connection c has received such a number.
 func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 	s, ok := c.(syscall.Conn)
 	if !ok || t.descriptors <= 0 {
@@ -169,8 +169,7 @@ func (t *connTable) closeIdle(size int64) (closed int) {
 	return t.closeFirst(idle, size)
 }
 
-// A connection counts as new for the duration newConnTime after it was opened. This time is long
-// enough for a short request.
+// newConnTime is how long a connection counts as new. A short request can finish in this time.
 const newConnTime = time.Second
 
 func (c *Account) isNew() bool { return time.Since(c.opened) < newConnTime }
@@ -197,8 +196,7 @@ func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
 	return closed
 }
 
-// limitMemory sets budget as the number of bytes that all clients together may use. If they use
-// more, it closes connections.
+// limitMemory sets the total memory budget of all clients, in bytes. If they use more, it closes connections and returns their number.
 func (t *connTable) limitMemory(budget int64) (closed int) {
 	t.budget.Store(budget)
 	if t.changed.Swap(false) {
@@ -244,9 +242,8 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 	}
 }
 
-// makeRoom reports whether the server can accept the new connection c. If memory or file
-// descriptors are scarce, it first closes idle connections. If no connection is idle, it closes
-// connections of the caller that uses the most.
+// makeRoom reports whether the server can accept the new connection c. If memory or file descriptors are scarce, it closes idle
+// connections. If none is idle, it closes connections of the client that uses the most of the scarce resource.
 func (t *connTable) makeRoom(c Conn) bool {
 	defer t.markChanged()
 	if budget := t.budget.Load(); (budget == 0 || t.used.Add(connMemory) <= budget) && !t.needsDescriptor(c) {
@@ -290,8 +287,8 @@ func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
 	}
 	budget := t.budget.Load()
 	if s := t.scarce.Load(); s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+bytes < s.threshold {
-		// A caller that uses little memory may exceed the budget slightly. limitMemory later compensates by closing connections of
-		// the caller that uses the most memory.
+		// A caller that uses little memory may exceed the shared budget slightly. limitMemory later frees the excess by closing
+		// connections of the caller that uses the most.
 		budget += budget / 16
 	}
 	if t.used.Add(bytes) > budget && budget > 0 {

@@ -10,20 +10,20 @@ import (
 )
 
 const (
-	// maxRateDelay is the longest time for which a token's rate limit delays a request. At the lowest rate, a request
-	// must be able to wait 1 s. After 2 s, the Python and TypeScript clients would give up and try another member.
+	// maxRateDelay is the longest time for which a token's rate limit delays a request. It is above 1 s, because requests wait that
+	// long at the lowest possible rate limit. It is below 2 s, because the Python and TypeScript clients then try another member.
 	maxRateDelay = 1500 * time.Millisecond
 	// minTokenBurst is the minimum number of requests that a token may send at once. One command can need several requests,
 	// and should run without a delay even at the lowest rate.
 	minTokenBurst = 10
-	// minUpkeepRate is the minimum rate limit, in requests per second, for background requests. These are the requests of all
-	// classes except workClass.
+	// minUpkeepRate is how many background requests per second a token may send, even if its rate limit is lower. Examples are lease
+	// renewals and the creation of watches. The minimum applies to each request class except workClass.
 	minUpkeepRate = 100
 )
 
-// class is a category of requests. The rate limit of a token applies to each class separately. Therefore the background requests of
-// idle clients do not use up the rate limit for reads and writes. Conversely, many reads and writes cannot delay the start of a
-// watch, or delay the renewal of a lock until the lock expires.
+// class is a category of requests. A token's rate limit applies to each class separately, so that the classes cannot starve each other.
+// For example, heavy writing cannot delay a new watch or a lock renewal. Likewise, background requests do not slow down reads and
+// writes.
 type class uint8
 
 const (
@@ -46,9 +46,8 @@ var methodClasses = map[string]class{
 	"/etcdserverpb.Maintenance/Status":   probeClass,
 }
 
-// of returns a copy of s whose field class selects the rate limit for the decoded gRPC request. Normally the gRPC method alone
-// determines the class, and the copy is unchanged. The two exceptions are a count-only range request for a single key, and a watch
-// progress request.
+// of returns a copy of s whose rate limit class fits the request. Normally, the gRPC method determines the class. The exceptions are
+// count-only reads of one key, and watch progress requests.
 func (s sender) of(request any) sender {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
@@ -82,8 +81,8 @@ func classOfHTTP(r *http.Request) class {
 	return workClass
 }
 
-// rate returns how many requests of the class c an access token may send per second. The argument token is the rate limit that is
-// configured for the token.
+// rate returns the allowed requests per second for the request category c. The argument is the rate limit of an access token.
+// Background requests, such as lease renewals, get at least minUpkeepRate.
 func (c class) rate(token int64) int64 {
 	if c == workClass {
 		return token

@@ -171,10 +171,11 @@ func (a *requestFilter) isCrossSite(r *http.Request) bool {
 	return router.IsFromOtherSite(r)
 }
 
-// hasOnlyCertificate reports whether authentication is on and r is a request to the JSON gateway
-// that has a client certificate but no token. Such a request would be anonymous, because the
-// gateway does not accept the name in a certificate as a login (CVE-2018-16886). etcd is stricter:
-// it rejects a gateway request with a client certificate even if the request has a token.
+// hasOnlyCertificate reports whether r is a JSON gateway request with a client certificate but no token. It is false while
+// authentication is off.
+//
+// A certificate alone cannot authenticate such a request, because the gateway ignores the name in it (CVE-2018-16886). etcd's gateway
+// also rejects requests that have both a certificate and a token.
 func (a *requestFilter) hasOnlyCertificate(r *http.Request) bool {
 	if !strings.HasPrefix(r.URL.Path, gateway.Prefix) || !a.cfg.AuthEnabled() || r.Header.Get("Authorization") != "" {
 		return false

@@ -83,8 +83,8 @@ func NewReadiness(m Member) *Readiness {
 		result := resultOf(err)
 		// A restart would start the copy of the data again.
 		isCopying := kv.CodeOf(err) == kv.Unavailable && copiesData(m)
-		// The following errors cause only a warning on /livez. A failure would make a supervisor restart the member, which does not fix
-		// these errors, and the other members may need this member's vote.
+		// Report the following errors only as warnings. If /livez failed, a supervisor would restart the member. A restart does not fix
+		// these errors, and the cluster may need this member's vote.
 		mayBeWrong := errors.Is(err, kv.ErrCorrupt) || errors.Is(err, kv.ErrQuarantined)
 		waitsForOthers := errors.Is(err, kv.ErrNoLeader)
 		result.warning = isCopying || mayBeWrong || waitsForOthers
@@ -119,9 +119,8 @@ func NewReadiness(m Member) *Readiness {
 	return r
 }
 
-// learnerCheck returns the health check that detects whether the member is a learner. On a learner, the check fails. If the parameter
-// warning is true, it only warns instead. The page /readyz normally uses the warning, because a Concord learner serves all requests.
-// It uses the failure only if the member follows etcd's membership rules.
+// learnerCheck returns a health check that fails on a learner, or only warns if "warning" is true. /readyz normally only warns, because
+// a Concord learner serves all requests. With etcd's membership rules, /readyz fails instead.
 func learnerCheck(m Member, warning bool) check {
 	return check{LearnerCheck, func(context.Context) checkResult {
 		switch {
@@ -215,9 +214,9 @@ func firstFailure(ctx context.Context, checks []check) error {
 	return nil
 }
 
-// installChecks adds pages for health checks below the given path. The page PATH shows the results of all checks, and the page
-// PATH/NAME shows the result of one check. The URL parameter "exclude" lists the checks to skip. The last argument lists variants of
-// checks for the pages PATH/NAME: each replaces the check with the same name on that page only.
+// installChecks registers the HTTP handlers for health checks under a path such as /readyz. /readyz runs all checks, except those in
+// the query parameter "exclude". /readyz/NAME runs one check. The variadic arguments replace the checks of the same name, but only for
+// /readyz/NAME.
 func installChecks(routes *router.Router, path string, checks []check, alone ...check) {
 	routes.Public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]

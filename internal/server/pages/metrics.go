@@ -83,8 +83,8 @@ type countedStream struct {
 	call *metrics.Method
 }
 
-// SendMsg sends m, and counts the responses in it. m can be a batch of responses, which gRPC's own SendMsg does not accept. Batches
-// are handled here, because no wrapper between this one and gRPC needs to examine the responses.
+// SendMsg sends and counts one response, or a batch of responses. gRPC's own SendMsg does not accept batches, so a batch is written
+// directly to the transport. This is safe here, because no later stream wrapper looks at the responses.
 func (s countedStream) SendMsg(m any) error {
 	responses, err := grpcwire.Send(s.ServerStream, m)
 	if err == nil {

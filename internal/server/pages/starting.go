@@ -33,12 +33,12 @@ const startingConns = 256
 // for the requests in progress to finish.
 const startingDrain = time.Second
 
-// startingDelay is how long the server waits before it rejects a write from etcd's Go client. That client makes 100 attempts. With
-// this delay, the attempts last longer than etcdctl's timeout of 5 s, so etcdctl does not give up early. The delay is short,
-// because it also slows down clients that could use another endpoint.
+// startingDelay is how long a starting member waits before it rejects a write from etcd's Go client. That client gives up after 100
+// attempts. The delay stretches them over etcdctl's whole timeout of 5 s. A longer delay would slow down clients that could use another
+// endpoint.
 const startingDelay = 50 * time.Millisecond
 
-// StartingConfig contains the settings of package server that [Starting] uses, with their defaults.
+// StartingConfig configures [Starting]. Its fields are copied from server.Config, after the defaults were filled in.
 type StartingConfig struct {
 	Listeners []net.Listener
 	TLS       *tls.Config
@@ -93,9 +93,10 @@ func (s *Starting) text() string {
 	return "the member does not serve requests yet: " + *s.reason.Load()
 }
 
-// refuseCall rejects all gRPC calls except health checks, with a status that makes etcd's clients repeat their writes. These clients
-// do not expect a rejection: a starting etcd accepts no connections, so they use other members or wait. This server must accept
-// connections while it starts, in order to answer health checks.
+// refuseCall rejects gRPC calls while the member starts. It picks a status that makes etcd's clients retry, even for writes.
+//
+// A starting etcd accepts no connections, so its clients just wait or use another member. This server cannot do the same, because it
+// must answer health checks.
 func (s *Starting) refuseCall(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)
 	if !wire.NeedsRepeatStatus(stream.Context(), method) {
@@ -182,8 +183,8 @@ func (s *Starting) hasOpening() bool {
 	return false
 }
 
-// Stop closes all connections, but not the listeners. It first responds to the requests on these connections: after a lost
-// response, a client cannot know that its write has had no effect.
+// Stop closes all connections, but not the listeners. It first answers the pending requests, so that clients learn that their writes
+// were not executed.
 func (s *Starting) Stop() {
 	for _, l := range s.listeners {
 		_ = l.Close() // if the listener has failed, the regular server reports this later
@@ -205,8 +206,8 @@ func (s *Starting) Stop() {
 	}
 }
 
-// startingListener adds TLS and the connection limit to a listener. The field kept is the underlying listener, which stays open for
-// the regular server.
+// startingListener is the listener of the temporary server that runs while the member starts. It adds TLS and a connection limit. The
+// underlying listener stays open afterwards, so that the regular server can use it.
 type startingListener struct {
 	net.Listener
 	kept keepOpen

@@ -88,7 +88,8 @@ func (p *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mux.ServeHTTP(w, r)
 }
 
-// handleREST registers a route. Its handler authorizes the caller and adds it to the context.
+// handleREST registers a route of the HTTP API. Before the route runs, the client is authorized, and its identity is added to the
+// request's context.
 func (p *Router) handleREST(route *httpapi.Route) {
 	pattern := route.Method + " " + route.Path
 	switch {
@@ -182,13 +183,13 @@ func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.C
 	return ctx, err
 }
 
-// errUnknownCaller is the error for a caller whose credentials are valid, but name a user that does not exist. It deliberately does
-// not match [kv.ErrUserNotFound]. That error has the HTTP status 404, which would say that the requested resource is missing.
+// errUnknownCaller means that the caller has valid credentials, but its user does not exist. It must not match [kv.ErrUserNotFound],
+// whose HTTP status 404 would wrongly suggest that the requested resource is missing.
 var errUnknownCaller = kv.WithNextStep(
 	kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", kv.ErrPermissionDenied),
 	"add the user, or use a token")
 
-// denyUnknownCallers returns a handler that reports [errUnknownCaller] if serve fails because the caller is not a user.
+// denyUnknownCallers wraps a handler. It replaces [kv.ErrUserNotFound] by [errUnknownCaller] if the missing user is the caller itself.
 func (p *Router) denyUnknownCallers(serve httpapi.Handler) httpapi.Handler {
 	return func(w http.ResponseWriter, r *httpapi.Request) error {
 		err := serve(w, r)
@@ -202,7 +203,8 @@ func (p *Router) denyUnknownCallers(serve httpapi.Handler) httpapi.Handler {
 	}
 }
 
-// streamMemory returns the memory of an event stream. request is the context of its HTTP request.
+// streamMemory returns the account that tracks the memory use of an event stream. The argument is the context of the stream's HTTP
+// request.
 func (p *Router) streamMemory(request context.Context) gate.StreamMemory {
 	return p.limits.StreamMemory(gate.Origin{Conn: gate.ConnOfRequest(request), Interface: gate.HTTP})
 }

@@ -36,10 +36,10 @@ func headerCredentials(r *http.Request) gate.Credentials {
 	return gate.Credentials{}
 }
 
-// restClientTLS returns the TLS state of a request if the client certificate may identify the caller, otherwise nil. It ignores the
-// certificate if a browser sent the request for a page of another site, because browsers attach the certificate to such requests
-// too. Requests with a JSON body are exempt: another site can send them only after a successful CORS preflight request, which
-// browsers send without a certificate.
+// restClientTLS returns r.TLS, or nil if r could be a cross-site request forgery. Browsers send the client certificate even for
+// requests from other sites, so it must not authenticate them.
+//
+// JSON requests are exempt. Another site can send them only after a successful CORS preflight, which carries no certificate.
 func restClientTLS(r *http.Request) *tls.ConnectionState {
 	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !IsFromOtherSite(r) {
 		return r.TLS
@@ -60,8 +60,8 @@ func withAuthor(r *http.Request) context.Context {
 	return kv.WithAuthor(r.Context(), author)
 }
 
-// client identifies the sender of r, whose limits apply to the request. If a browser sent r for a page of another site, client ignores the
-// cookie and the certificate, so that such a page cannot use up the limits of the browser's user.
+// client identifies the sender of r, so that the sender's limits can be applied. For a cross-site browser request, it ignores the
+// cookie and the certificate. A foreign web page could otherwise use up the user's limits.
 func (p *Router) client(r *http.Request) gate.Client {
 	// Ignore the cookie in a login request, so that a user can replace a cookie that contains a suspended token.
 	if r.URL.Path == wire.LogIn.Path {

@@ -38,7 +38,8 @@ func (p *Router) cookieName() string {
 	return "concord-" + p.gate.Config().Cluster.Status().Cluster.String()
 }
 
-// cookieCredentials returns the token in the login cookie, if a page of this site has sent the request.
+// cookieCredentials returns the token in the login cookie. It ignores the cookie if the request comes from another website, or lacks
+// the header [wire.CookieHeader].
 func (p *Router) cookieCredentials(r *http.Request) gate.Credentials {
 	if len(r.Header[wire.CookieHeader]) == 0 || IsFromOtherSite(r) {
 		return gate.Credentials{}

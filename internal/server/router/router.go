@@ -97,9 +97,9 @@ func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	})
 }
 
-// HasRole reports whether the caller of a page that needs no login has one of these roles. It returns true if authentication is off.
-// It differs from a permission check in two ways. A negative result is not counted in the statistics of denied requests, and HasRole
-// waits at most one second for a quorum.
+// HasRole reports whether the sender of r has one of these roles, or authentication is off. It is for public pages, such as /metrics,
+// that show more to privileged callers. A false result is not counted as a denied request. HasRole waits at most one second for a
+// quorum.
 func (p *Router) HasRole(r *http.Request, roles ...string) bool {
 	caps := p.gate.Config().Capabilities
 	if caps.Auth == nil || !caps.Auth.Auth().Enabled {

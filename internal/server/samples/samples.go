@@ -17,8 +17,7 @@ import (
 const (
 	interval = 10 * time.Second
 	retained = int(time.Hour / interval)
-	// shortest is the minimum duration of a sample. In a shorter sample, a single request would cause a misleadingly high
-	// rate.
+	// shortest is the minimum period over which a rate is measured. In a shorter period, a single request would look like a high rate.
 	shortest = time.Second
 )
 
@@ -85,8 +84,8 @@ func (r *Recorder) measure() (record, kv.ServerStats) {
 	return out, served
 }
 
-// load compares two readings of the call counters, between which the time took has passed. It returns all calls per second, the failed
-// calls per second, and the 99th percentile of their latency in microseconds.
+// load returns the calls per second, the failed calls per second, and the 99th percentile of the latency. The arguments are two
+// readings of the call counters, and the time between these readings.
 func load(now, before *kv.CallStats, took time.Duration) (all, failed float64, p99Micros int64) {
 	rate := func(n float64) float64 { return math.Round(100*n/took.Seconds()) / 100 }
 	calls := now.Took.Since(&before.Took)

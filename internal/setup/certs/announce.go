@@ -43,9 +43,9 @@ func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	return all
 }
 
-// Adopt returns the certificate authorities (CAs) that a client must trust after it has verified a member's certificate. These are the CAs
-// that the member lists in that certificate. The result also keeps the trusted CA that has signed the certificate, and all newer trusted
-// CAs, because this member may not know the newer ones yet.
+// Adopt returns a client's new list of trusted certificate authorities (CAs) after a verified handshake with a member. The list
+// contains the CAs that the member announces in its certificate. From the old list, it keeps the CA that signed this certificate. It
+// also keeps all newer CAs, because the member may not know them yet.
 func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x509.Certificate) {
 	if len(state.VerifiedChains) == 0 {
 		return trusted
@@ -57,7 +57,8 @@ func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x50
 	}
 	candidates := slices.Concat(trusted, state.PeerCertificates[1:])
 	for _, uri := range chain[0].URIs {
-		// A pin covers only the public key. Also require a valid self-signature, which protects the rest of the certificate.
+		// The announced hash (pin) covers only the certificate's public key. Also check the self-signature, which protects the other
+		// fields.
 		at := slices.IndexFunc(candidates, func(c *x509.Certificate) bool {
 			return PinOf(c).uri().String() == uri.String() && c.CheckSignatureFrom(c) == nil
 		})

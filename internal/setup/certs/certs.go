@@ -28,9 +28,8 @@ type Files struct {
 	// connects to other servers.
 	Cert, Key             string
 	ClientCert, ClientKey string
-	// Authority replaces Cert and Key of a server. It is a directory with ca.pem and ca.key, with which the
-	// server signs and renews its own certificate. Hosts returns the names and addresses for that
-	// certificate in a new slice.
+	// Authority is a directory with ca.pem and ca.key. If it is set, the server issues and renews its own certificate instead of using
+	// Cert and Key. Hosts must return the host names and addresses for that certificate, in a new slice.
 	Authority string
 	Hosts     func() []string
 	// CurrentAuthority, if not nil, returns the directory with the current ca.pem and ca.key. That directory is used instead of the one in
@@ -277,7 +276,7 @@ func (s *Source) Server(protocols ...string) (*tls.Config, error) {
 	served.Store(weak.Make(s), nil)
 	cfg := s.files.base()
 	cfg.NextProtos = protocols
-	// Handshakes use GetConfigForClient. GetCertificate provides the certificate to the metrics.
+	// GetCertificate is set only so that the metrics can read the certificate. TLS handshakes use GetConfigForClient instead.
 	cfg.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.reload().serverCertificate() }
 	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return s.handshakeConfig(hello, protocols)

@@ -20,15 +20,15 @@ var served sync.Map // weak.Pointer[Source]
 // Expiry describes a certificate that has expired, or will soon.
 type Expiry struct {
 	*x509.Certificate
-	// Place is a file, or another description of where the certificate is used.
+	// Place tells the operator where to find the certificate, for example as a file path.
 	Place string
-	// Own is true for the certificate authority with which the member signs its own certificate. Spare is true for a certificate authority
-	// that the member trusts, but that may no longer be in use.
+	// The field Own is true for the CA with which this member issues its own certificate. The field Spare is true for a CA that the
+	// member still trusts, but that may no longer be in use.
 	Own, Spare bool
 }
 
-// Expiring returns the certificates that have expired or will expire soon, sorted by expiry. It checks the TLS files of the servers in this
-// process. A server that is embedded in another program has no such files; Expiring then checks the certificates in the parameter other.
+// Expiring returns the certificates that have expired or will expire soon, sorted by expiry. It checks the certificate files that the
+// servers in this process use. If there are none, as with an embedded server, it checks the given certificates instead.
 func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	for key := range served.Range {
 		if s := key.(weak.Pointer[Source]).Value(); s == nil {
@@ -82,7 +82,7 @@ func (l *credentials) expiries(f *Files) (all []Expiry) {
 	return all
 }
 
-// ChainOf returns the certificates of pair, which can be nil.
+// ChainOf returns the parsed certificate chain of a key pair. It returns nil if pair is nil.
 func ChainOf(pair *tls.Certificate) []*x509.Certificate {
 	if pair == nil {
 		return nil
@@ -91,8 +91,8 @@ func ChainOf(pair *tls.Certificate) []*x509.Certificate {
 	return chain
 }
 
-// Finding returns the problem report that 'concord doctor' shows for e on the given member. Each certificate gets a different subject, so
-// that one report does not hide another.
+// Finding returns the warning that 'concord doctor' shows for this certificate on the given member. Findings for different certificates
+// have different identifiers, so that one does not hide another.
 func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
 	kind, what, verb, next := "certificate", "certificate", "expires", "replace it; the member needs no restart"
 	if e.IsCA {

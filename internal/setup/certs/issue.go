@@ -130,9 +130,8 @@ func (a *Authority) Issue(cert, key string, c Certificate) error {
 	return writeNewPair(cert, key, der, private)
 }
 
-// Renew atomically replaces the certificate file cert by a new certificate with the same key, names
-// and uses, and with the hosts in more. A lifetime of 0 means [CertificateLifetime]. Renew returns the new
-// expiration time.
+// Renew atomically replaces a certificate file, and returns the new expiration time. The new certificate keeps the private key, the
+// names and the key usages. The variadic arguments add host names. A lifetime of 0 means [CertificateLifetime].
 func (a *Authority) Renew(cert, key string, life time.Duration, more ...string) (time.Time, error) {
 	if err := CheckSecretFile(key); err != nil {
 		return time.Time{}, err

@@ -33,9 +33,9 @@ type Pin [sha256.Size]byte
 // PinOf returns the pin of a certificate.
 func PinOf(cert *x509.Certificate) Pin { return sha256.Sum256(cert.RawSubjectPublicKeyInfo) }
 
-// Keys is the content of the directory of an authority, in the PEM format.
+// Keys contains the certificates and the private key of a certificate authority, in PEM format.
 type Keys struct {
-	// Authorities contains the trusted authorities. During a rotation, there is more than one.
+	// Authorities contains the trusted CA certificates. While the CA is being replaced, there is more than one.
 	Authorities string
 	// Key is the private key of one of them.
 	Key string
@@ -58,8 +58,8 @@ func encodePEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// ReadKeys reads the files ca.pem and ca.key in dir. Of ca.pem, the result contains only the certificates,
-// so that clients can receive it.
+// ReadKeys reads the files ca.pem and ca.key in dir. It drops everything except certificates from ca.pem, so that this content is safe
+// to send to clients.
 func ReadKeys(dir string) (keys Keys, err error) {
 	if err := CheckSecretFile(filepath.Join(dir, authorityKey)); err != nil {
 		return keys, err
@@ -91,8 +91,8 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	return all, nil
 }
 
-// ParseCertificates returns the certificates in a PEM text. An error message starts with a verb, such as
-// "contains no certificate", so the caller must put the name of the text before it.
+// ParseCertificates returns the certificates in a PEM text. Its error messages have no subject, so the caller must add one, as in
+// "ca.pem " + "contains no certificate".
 func ParseCertificates(text string) (all []*x509.Certificate, err error) {
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
@@ -250,11 +250,12 @@ func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate,
 	return &tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: leaf}, nil
 }
 
-// ErrOtherAuthority means that a server has no certificate of the pinned authority.
+// ErrOtherAuthority means that the server's certificate was not issued by the expected (pinned) certificate authority.
 var ErrOtherAuthority = errors.New("the server has no certificate of the expected authority")
 
-// Verify returns an error unless chain starts with a member certificate that the authority with the pin p has signed. It trusts only that
-// authority as a root, because a server can append any certificate to its chain.
+// Verify checks that chain[0] is a member certificate from the certificate authority that p identifies. It is not enough that this
+// authority appears in the chain, because a server can append any certificate. So Verify checks the signature, with this authority as
+// the only root.
 func (p Pin) Verify(chain []*x509.Certificate) error {
 	at := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return PinOf(c) == p })
 	if at < 0 {
@@ -272,7 +273,7 @@ func (p Pin) Verify(chain []*x509.Certificate) error {
 	return nil
 }
 
-// Client returns a TLS configuration that accepts only members of the pinned authority.
+// Client returns a TLS client configuration that accepts only members whose certificate comes from the CA that p identifies.
 func (p Pin) Client() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: MemberName,

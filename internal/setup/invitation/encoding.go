@@ -1,8 +1,8 @@
-// Package invitation encodes join tokens and login codes. Both tell a machine where a cluster is, how to
-// recognize it, and contain a secret.
+// Package invitation encodes join tokens and login codes. Both contain a secret, and tell a machine how to find and recognize a
+// cluster.
 //
-// A text consists of a prefix and a number in base 62, so that a double click selects all of it. The bytes
-// of the number are a version, the fields, and the CRC-32 of the prefix and all earlier bytes.
+// The encoded form is a prefix followed by base 62 digits, so that a double click selects all of it. The digits encode a version, the
+// fields and a CRC-32. The CRC covers the prefix, the version and the fields.
 package invitation
 
 import (
@@ -33,9 +33,9 @@ type format struct {
 	again string
 }
 
-// Both prefixes start with the prefix of access tokens. If a client sends a join token or login code as its credential, a member therefore
-// parses it as an access token, and rejects it because of its length. With another prefix, the member would look up the hash of the
-// credential among its access tokens, and could find one that stands for a join token (see [Token.Entries]).
+// These prefixes keep join tokens and login codes from being accepted as access tokens. A member checks the length of each token that
+// starts with kv.TokenPrefix, and both kinds fail this check. Without that prefix, the member would look up the token by its hash. That
+// could succeed for a join token; see [Token.Entries].
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"
@@ -122,7 +122,8 @@ func isAddr(addr string) bool {
 	return err == nil && portErr == nil && n > 0 && host != "" && !strings.ContainsFunc(host, unusual)
 }
 
-// appendAddrs appends the first addresses, up to maxAddrBytes.
+// appendAddrs encodes addrs and appends them to b. It skips invalid addresses, and those that would make the encoded list longer than
+// maxAddrBytes.
 func appendAddrs(b []byte, addrs []string) []byte {
 	count := len(b)
 	b = append(b, 0)

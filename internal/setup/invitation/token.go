@@ -71,8 +71,8 @@ func ParseToken(text string) (Token, error) {
 	return t, nil
 }
 
-// Entries returns one ID per permitted use of the join token. The cluster stores an access token with each
-// ID. The IDs are hashes of all fields, so a modified join token matches no stored entry.
+// Entries returns the IDs of the access tokens that represent this join token in the cluster, one per permitted use. Each ID is a hash
+// of the whole join token, so a modified join token matches none of them.
 func (t *Token) Entries() []kv.TokenID {
 	text, all := t.Encode(), make([]kv.TokenID, t.Uses)
 	for i := range all {

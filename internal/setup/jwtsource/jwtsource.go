@@ -61,7 +61,8 @@ func Absolute(spec string) string {
 	return spec
 }
 
-// checked returns text if it has the form of a JWT. This prevents sending another secret, or a partly written file, to a member.
+// checked returns the trimmed text if it looks like a JWT, and otherwise an error. This avoids sending some other secret, or a partly
+// written file, to a member.
 func checked(text, origin string) (string, error) {
 	text = strings.TrimSpace(text)
 	if !trust.IsJWT(text) {

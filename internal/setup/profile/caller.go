@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Caller describes the flags with which a command has replaced the credentials of a profile. It contains no secret.
+// Caller records the command-line flags that override the credentials of a profile. It contains no secret.
 type Caller struct {
 	// Profile is the path of the profile.
 	Profile string `json:"profile"`
@@ -37,8 +37,8 @@ func (c *Caller) Variable() string {
 	return envvar.ProfileCaller + "=" + string(data)
 }
 
-// InheritedCaller returns the credentials with which a parent process has overridden those of the profile p. It
-// reads them from the environment.
+// InheritedCaller returns the credentials that a parent process has passed in the environment. They override the credentials of the
+// profile p.
 func (p *Profile) InheritedCaller() (Caller, error) {
 	var c Caller
 	if text := os.Getenv(envvar.ProfileCaller); text != "" && json.Unmarshal([]byte(text), &c) != nil {
@@ -54,9 +54,8 @@ func (p *Profile) InheritedCaller() (Caller, error) {
 	return c, nil
 }
 
-// InheritCaller overrides the credentials of the profile p if the parent process has overridden them with flags. Otherwise, if the parent
-// runs with a restricted token, its child process would still use the token that is saved in the profile. After an error, p has no user and
-// no token.
+// InheritCaller replaces the credentials in p by those that a parent concord command has received as flags, if any. A child process of
+// a command with a restricted token thus does not fall back to the profile's token. After an error, p has no user and no token.
 func (p *Profile) InheritCaller() error {
 	c, err := p.InheritedCaller()
 	if c.Cert != nil {

@@ -26,7 +26,7 @@ import (
 const (
 	// SystemDir contains the profiles of root.
 	SystemDir = "/etc/concord/profiles"
-	// FileInDir is the name of the profile in the directory of a member.
+	// FileInDir is the file name of the client profile that is stored in a member's directory.
 	FileInDir = "profile.json"
 
 	version   = 1
@@ -50,7 +50,7 @@ type Profile struct {
 	Cert string `json:"tls_cert,omitempty"`
 	Key  string `json:"tls_key,omitempty"`
 
-	// Name is the name for messages, and Path the absolute path of the file.
+	// Name identifies the profile in messages to the user. Path is the absolute path of the profile's file.
 	Name string `json:"-"`
 	Path string `json:"-"`
 }
@@ -102,8 +102,8 @@ func isPath(name string) bool {
 	return strings.ContainsAny(name, `/\`) || strings.HasSuffix(name, extension)
 }
 
-// PathOf returns the file of a profile. name is a name, or the path of a file or of the directory of a
-// member. A path contains a slash, or ends with .json.
+// PathOf returns the path of a profile's file. The argument is normally a profile name. If it contains a slash or ends with .json, it
+// is a path instead: either the file itself or a member's directory.
 func PathOf(name string) (string, error) {
 	if isPath(name) {
 		if info, err := os.Stat(name); err == nil && info.IsDir() {
@@ -115,8 +115,8 @@ func PathOf(name string) (string, error) {
 	return filepath.Join(dir, name+extension), cmp.Or(CheckName(name), err)
 }
 
-// Default returns the name of the profile to use if the caller names none: that in [envvar.Profile], or else the
-// only one. It returns "" if there is no profile, and an error if there are several.
+// Default returns the name of the default profile. The environment variable [envvar.Profile] selects it. Without that variable, Default
+// returns the only existing profile, "" if there is none, or an error if there are several.
 func Default() (string, error) {
 	if name := os.Getenv(envvar.Profile); name != "" {
 		return name, nil
@@ -135,9 +135,10 @@ var (
 	ErrInvalid  = errors.New("invalid profile")
 )
 
-// Load reads the profile with a name or path, see [PathOf]. It fails if other users can access the file. If
-// the file does not exist, the error wraps [fs.ErrNotExist]. If the member on this machine has replaced its
-// keys, Load updates the profile of the machine with the [Replacement].
+// Load reads a profile, given its name or path; see [PathOf]. It fails if other users can access the file. If the file does not exist,
+// the error wraps [fs.ErrNotExist].
+//
+// After a key rotation on this machine, Load also updates the profile's token and CA certificates; see [Replacement].
 func Load(name string) (*Profile, error) {
 	path, err := PathOf(name)
 	if err != nil {
@@ -220,8 +221,8 @@ func (p *Profile) save(replace func(path string, data []byte) error) error {
 	return nil
 }
 
-// TLS returns a function that provides the TLS configuration of a new connection, or nil if the profile has
-// no TLS settings. The function follows changes of the client certificate and of the authorities.
+// TLS returns a function that creates the TLS configuration for each new connection. That function picks up changed client and CA
+// certificates. TLS returns nil if the profile has no TLS settings.
 func (p *Profile) TLS() (func() *tls.Config, error) {
 	if p.Authorities == "" && p.ServerName == "" && p.Cert == "" && p.Key == "" {
 		return nil, nil

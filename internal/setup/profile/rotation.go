@@ -16,11 +16,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ReplacementFile is the name of the [Replacement] in [RotatedKeysDir].
+// ReplacementFile is the file in [RotatedKeysDir] with the new client credentials after a key rotation; see [Replacement].
 const ReplacementFile = "login.json"
 
-// RotatedKeysDir returns the directory in which a member stores its keys after their first replacement. dir
-// contains the settings of the member.
+// RotatedKeysDir returns the directory in which a member stores the secrets and certificates that key rotations create. dir is the
+// member's settings directory.
 func RotatedKeysDir(dir string) string {
 	if dir == filepath.Dir(SystemDir) { // the service cannot write to /etc/concord
 		dir = "/var/lib/concord"
@@ -28,20 +28,20 @@ func RotatedKeysDir(dir string) string {
 	return filepath.Join(dir, datadir.KeysDir)
 }
 
-// Replacement contains the new keys that a member passes to the profiles on its machine. The member stores
-// it in a separate file, because it may not write the profiles.
+// Replacement contains the new CA certificates and the new root token after a key rotation. The client profiles on the member's machine
+// need them. The member is not allowed to write these profiles, so it saves the Replacement in a separate file.
 type Replacement struct {
 	Authorities string `json:"authorities"`
-	// Token is the root token of the machine. It is empty until the cluster knows the token.
+	// Token is the machine's new root token. It is empty until the token is registered in the cluster.
 	Token string `json:"token,omitempty"`
-	// Replaces identifies the values that a profile must replace. It contains the pins of the earlier and current certificate authorities,
-	// and the SHA-256 hashes of the earlier root tokens.
+	// Replaces identifies the CA certificates and root tokens to replace in client profiles. It contains the public key hashes of the
+	// old and current certificate authorities, and the SHA-256 hashes of the old root tokens.
 	Replaces []string `json:"replaces"`
 }
 
-// ReadReplacement reads the [Replacement], which contains the keys after a key rotation, of the member whose settings are in dir. The
-// parameter authorities contains CA certificates. ok is true if the rotation has replaced at least one of these certificates. Those that it
-// has not replaced are included in r.Authorities.
+// ReadReplacement reads the new CA certificates and root token that a member has saved after a key rotation. The arguments are the
+// member's settings directory, and the CAs that the caller trusts so far. ok is true if the rotation has replaced any of these CAs.
+// r.Authorities contains the new CAs, plus the caller's CAs that were not replaced.
 func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
@@ -60,8 +60,8 @@ func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	return r, err == nil && len(others) < len(had)
 }
 
-// memberDir returns the settings directory of the local member, if p is stored where the setup of a member puts the machine's
-// profile. Otherwise it returns "".
+// memberDir returns the settings directory of the local member to which the profile p belongs. It derives the directory from the
+// location of p's file. For other profiles, it returns "".
 func (p *Profile) memberDir() string {
 	switch dir := filepath.Dir(p.Path); {
 	case dir == SystemDir:
@@ -72,8 +72,8 @@ func (p *Profile) memberDir() string {
 	return ""
 }
 
-// replaced returns a copy of p with the CA certificates and the root token from the latest key rotation of the member on this machine. It
-// replaces p's token only if that is an earlier root token of this machine.
+// replaced returns a copy of p that is updated for the latest key rotation on this machine. The copy has the new CA certificates. If p
+// contains an old root token of this machine, the copy also has the new root token.
 func (p Profile) replaced() Profile {
 	dir := p.memberDir()
 	if dir == "" {
@@ -130,7 +130,8 @@ func (t *trust) roots() *x509.CertPool {
 	return pool
 }
 
-// Reload returns the current content of a profile, or nil if it cannot be read again.
+// Reload reads a client profile from its file again. It returns nil after an error, or if path is not a regular file. A pipe, for
+// example, can be read only once.
 func Reload(path string) *Profile {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
 		return nil
@@ -139,8 +140,8 @@ func Reload(path string) *Profile {
 	return p
 }
 
-// adopt updates the trusted CA certificates to those that a member has announced in a verified TLS handshake, and saves them in the
-// profile.
+// adopt updates the CA certificates that the client trusts, and saves them in the client's profile. The new certificates come from a
+// verified TLS handshake with a member.
 func (t *trust) adopt(state *tls.ConnectionState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

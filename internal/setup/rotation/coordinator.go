@@ -101,9 +101,9 @@ func (s *service) step(ctx context.Context, r kv.KeyRotation, result *kv.KeyRota
 	return each(d.targets, func(p *participant) error { return s.send(ctx, p, request{Version: d.version, Phase: d.to}) })
 }
 
-// survey requests a [report] from each member that is not in skip. It returns the members that it has asked, and all access tokens of
-// the cluster. It returns an error if one of the asked members does not respond, cannot replace its keys, or does not yet use the keys
-// of its current rotation phase.
+// survey asks each member for its state in the key rotation, except the members to skip. It returns these states, and all access tokens
+// of the cluster. It fails if a member does not respond or cannot rotate its cryptographic keys. It also fails if a member does not use
+// the keys of its current phase yet.
 func (s *service) survey(ctx context.Context, skip []string) (members []participant, tokens []kv.AccessToken, err error) {
 	all, err := s.host.Members(ctx)
 	if err == nil {
@@ -151,8 +151,10 @@ func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members [
 	return members, nil
 }
 
-// ask requests the key rotation status of the member p at all its peer addresses. It stores the status and one responding address in p. New
-// keys are later sent only to that address, because one of the other addresses may belong to another machine that knows the old cluster
+// ask fetches the key rotation status of the member p, and stores it in p. It tries all of p's peer addresses, and remembers one that
+// responds.
+//
+// New secrets are later sent only to that address. The other addresses may belong to a different machine that knows the old cluster
 // secret.
 func (s *service) ask(ctx context.Context, p *participant) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -213,8 +215,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// The error names the members that lack the new keys, not the member that was asked to send the keys to them. The sender has
-			// responded, so the user must not be advised to exclude it from the key rotation.
+			// One member has failed to pass the new cryptographic keys to the others. Name the receivers in the error, because the user
+			// may be advised to skip the named members. The sending member is reachable, and should not be skipped.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))
@@ -241,8 +243,8 @@ func checkStrangers(members []participant, tokens []kv.AccessToken) error {
 		"block a stolen machine in the firewall, and remove it again; stop any other machine, and let it join with a new join token")
 }
 
-// share sends the keys of the rotation v to the members that lack them. It takes the recipients from this
-// member's own member list, never from the request.
+// share sends the new cluster keys of the key rotation v to the members that lack them. It sends only to members in the local member
+// list; a request cannot add recipients.
 func (s *service) share(ctx context.Context, v version, skip []string) error {
 	stored, err := s.Files.load()
 	if err != nil {
@@ -266,8 +268,8 @@ func (s *service) share(ctx context.Context, v version, skip []string) error {
 	return each(members, func(p *participant) error { return s.send(ctx, p, request{Keys: &stored.Next}) })
 }
 
-// check verifies that the member p has completed the key rotation v. That member must use only the keys of this rotation. Its peer port
-// must also reject the old cluster secrets, which the local member no longer uses.
+// check returns an error unless the member p has completed the key rotation v. p must report only the new keys, and must reject test
+// connections that use an old cluster secret.
 func (s *service) check(ctx context.Context, p *participant, v version) error {
 	if keys := &p.report.Keys; !slices.Equal(keys.Secrets, []string{v.Secret}) || !slices.Equal(keys.Authorities, []string{v.Authority}) {
 		return errors.New("still uses an old key")

@@ -24,16 +24,17 @@ const (
 	secretFile  = "secret"
 )
 
-// Files manages the files with the cluster secret and the certificate authority of a machine. The setup writes the original keys to the
-// directory Files.first, which the service may not write. Key rotations therefore use the directory Files.rotated. There, state.json is
-// authoritative, and the other files are derived from it.
+// Files manages the files that hold a machine's cluster secret and certificate authority. The original files are in a directory that
+// the running member cannot write. A key rotation therefore uses a second directory. The file state.json in that directory is the
+// source of all its other files.
 type Files struct {
 	disk           vfs.FS // for the directory rotated
 	first, rotated string
 	state          atomic.Pointer[state] // nil before the first rotation
 }
 
-// OpenFiles returns the keys of the machine whose setup has written the directory keysDir.
+// OpenFiles gives access to a machine's cluster secret and certificate authority. keysDir is the directory in which the machine's setup
+// has stored them.
 func OpenFiles(keysDir string) (*Files, error) { return openFiles(vfs.OS(), keysDir) }
 
 func openFiles(disk vfs.FS, keysDir string) (*Files, error) {
@@ -47,7 +48,7 @@ func openFiles(disk vfs.FS, keysDir string) (*Files, error) {
 		return nil, err
 	}
 	s := new(state)
-	// The error of json.Unmarshal is not returned, because it could quote a key.
+	// Do not return the error of json.Unmarshal, because it could quote a secret from the file.
 	if json.Unmarshal(data, s) != nil || s.Format != stateFormat || len(s.Secrets) == 0 {
 		return nil, fmt.Errorf("%s is damaged, or a newer version has written it; join the cluster again with a new join token", path)
 	}
@@ -66,8 +67,8 @@ func (f *Files) Dir() string {
 // SecretFile returns the path of the current cluster secret.
 func (f *Files) SecretFile() string { return filepath.Join(f.Dir(), secretFile) }
 
-// Closed reports whether the member must refuse join requests. This is the case during an emergency key rotation (--now), which follows a
-// theft of the keys, because a machine that joined now would receive the new cluster secret.
+// Closed reports whether the member must refuse join requests because an emergency key rotation (--now) is running. Such a rotation
+// follows a theft of the cluster's keys. By joining now, the thief would receive the new cluster secret.
 func (f *Files) Closed() bool {
 	s := f.state.Load()
 	return s != nil && s.Next.Version.Now && s.Phase < authorityRetired
@@ -108,11 +109,12 @@ func (f *Files) save(s state) error {
 	return nil
 }
 
-// derive writes the files that are derived from state.json: the member's keys, and the [profile.Replacement] for the machine's profiles.
+// derive regenerates files from s, the content of state.json. It writes the member's secret and CA files, and the [profile.Replacement]
+// that updates the connection profiles on this machine.
 func (f *Files) derive(s *state) error {
-	// Make state.json durable first: after an interrupted change, it may be only in the page cache. Otherwise the member could report a
-	// phase of the key rotation, and fall back to the previous phase after a power failure. By then, the other members may reject its old
-	// cluster secret.
+	// Sync state.json first, because an interrupted change may have left it only in the page cache. A power failure could otherwise
+	// undo a rotation phase that this member has already reported. The member would return to its old secret, which the others may
+	// reject by then.
 	if err := f.disk.SyncDir(f.rotated); err != nil {
 		return err
 	}
@@ -120,7 +122,8 @@ func (f *Files) derive(s *state) error {
 	if err != nil {
 		return err
 	}
-	// Write ca.key before ca.pem. In this order, ca.pem contains the certificate for ca.key at every moment.
+	// Write ca.key before ca.pem. With this order, ca.pem always contains the certificate that matches ca.key, even between the two
+	// writes.
 	for _, file := range [][2]string{
 		{profile.ReplacementFile, string(login)}, {"ca.key", s.Authority.Key}, {"ca.pem", s.Authority.Authorities},
 		{secretFile, strings.Join(s.Secrets, "\n") + "\n"},
@@ -132,8 +135,8 @@ func (f *Files) derive(s *state) error {
 	return nil
 }
 
-// write replaces a file in the directory rotated. It skips a file that already has this content, so that a
-// member can start with a full disk.
+// write replaces a file in the directory f.rotated. It skips the write if the content is unchanged, so that a member can start with a
+// full disk.
 func (f *Files) write(name, text string) error {
 	path := filepath.Join(f.rotated, name)
 	if old, err := vfs.ReadFile(f.disk, path); err == nil && string(old) == text {
@@ -146,7 +149,8 @@ func newRing(cluster string, secrets ...string) (*secret.Ring, error) {
 	return secret.NewRing(cluster, strings.Join(secrets, "\n"))
 }
 
-// authorityIDs returns a short ID for each authority: the start of its pin, with the same length as the ID of a secret.
+// authorityIDs returns a short ID for each CA certificate: the first characters of the hash of its public key. The ID is as long as the
+// ID of a cluster secret.
 func authorityIDs(all []*x509.Certificate) (ids []string) {
 	for _, cert := range all {
 		ids = append(ids, certs.PinOf(cert).String()[:8])

@@ -19,11 +19,12 @@ import (
 // Config describes the keys of a member.
 type Config struct {
 	Cluster, Name string
-	// Files is nil if the member cannot replace its keys. In that case, Refusal contains the reason, and
-	// SecretFile and AuthorityDir contain the paths from the member's settings, which can be empty.
+	// Files manages the member's key files. It is nil if the member cannot rotate its keys, and the field Refusal then says why. In
+	// that case, SecretFile and AuthorityDir are the configured paths of the keys, if any.
 	Files                             *Files
 	Refusal, SecretFile, AuthorityDir string
-	// Certificate returns the chain that the member presents to clients. It is nil without an authority.
+	// Certificate returns the TLS certificate chain that the member presents to clients. The field is nil if the member has no
+	// certificate authority.
 	Certificate func() (*tls.Certificate, error)
 	Logger      *slog.Logger
 }
@@ -50,11 +51,11 @@ type request struct {
 	To kv.MemberID `json:"to,string"`
 	// Keys starts a rotation on the receiver.
 	Keys *newKeys `json:"keys,omitempty"`
-	// Share asks the receiving member to send the new keys to all members except those in Skip. The field Version identifies the key
-	// rotation.
+	// Share asks the receiver to send the new cryptographic keys to all members except those in Skip. Version says which key rotation
+	// is meant.
 	Share bool     `json:"share,omitempty"`
 	Skip  []string `json:"skip,omitempty"`
-	// Phase asks the receiving member to enter this phase of the key rotation that the field Version identifies.
+	// Phase asks the receiving member to advance to this phase of a key rotation. The field Version says which rotation.
 	Phase   phase   `json:"phase,omitempty"`
 	Version version `json:"version,omitzero"`
 }
@@ -149,8 +150,8 @@ func (s *service) addRootToken(ctx context.Context, token string) error {
 	return nil
 }
 
-// report returns which key rotation this member takes part in, and its phase in that rotation. It sets the field Unsettled if the running
-// member does not yet use exactly the keys of that phase.
+// report describes this member's progress in a key rotation: which rotation, and which phase. If the member does not yet use exactly
+// the keys of that phase, the field Unsettled says why.
 func (s *service) report() (report, error) {
 	stored, err := s.Files.load()
 	if err != nil {

@@ -11,15 +11,15 @@ import (
 // report is a member's key rotation status, with which it responds to every [request]. It contains no secret.
 type report struct {
 	Member kv.MemberID `json:"member,string"`
-	// Refusal is the reason why the member cannot replace its keys.
+	// Refusal says why the member cannot take part in a key rotation.
 	Refusal string  `json:"refusal,omitempty"`
 	Version version `json:"version"`
 	Phase   phase   `json:"phase"`
-	// Keys identifies the cluster secrets and certificate authorities that the running member uses. If these are not yet the ones that its
-	// rotation phase requires, Unsettled contains the reason.
+	// Keys identifies the cluster secrets and certificate authorities that the member uses now. If they do not yet match the current
+	// phase of the key rotation, the field Unsettled gives the reason.
 	Keys      kv.KeyReport `json:"keys"`
 	Unsettled string       `json:"unsettled,omitempty"`
-	// Token is the ID of the root token that a rotation has created for the machine.
+	// Token is the ID of the new root token that the key rotation has created for this member's machine.
 	Token string `json:"token,omitempty"`
 }
 
@@ -56,7 +56,8 @@ func recipients(members []participant) string {
 // decision is the next step of a rotation.
 type decision struct {
 	step kv.KeyRotationStep
-	// version identifies the newest key rotation that any member knows. If create is true, a new rotation must be started to replace it.
+	// version identifies the newest key rotation that any member knows. The field "create" is true if this step must start a new
+	// rotation instead of continuing that one.
 	version version
 	create  bool
 	now     bool // the rotation that the step creates or continues has no transition period
@@ -79,9 +80,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	for i := range members {
 		lowest, highest = min(lowest, members[i].phaseIn(d.version)), max(highest, members[i].phaseIn(d.version))
 	}
-	// An emergency rotation (--now) follows a theft, and must not leave the new keys on a machine that was removed or excluded from the
-	// rotation. The new keys therefore count as exposed if the set of members has changed since they were sent. A planned rotation has no
-	// such rule.
+	// An emergency rotation (--now) replaces stolen cryptographic keys, so only current members may know the new keys. If the member
+	// list has changed since the new keys were sent, treat them as exposed too. A planned rotation skips this check.
 	d.now = d.version.Now && lowest < checked
 	exposed := d.now && d.version.Recipients != recipients(members)
 	switch none := d.version == (version{}); {
@@ -98,8 +98,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old tokens before the members stop trusting the old certificate authority. From then on, the members accept join requests
-	// again, so an old join token could be used.
+	// Revoke the old tokens before the old certificate authority is retired. An emergency rotation blocks join requests only until that
+	// retirement. Afterwards, anyone with an unrevoked old join token could join.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {
@@ -114,8 +114,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	return d, nil
 }
 
-// obsoleteTokens returns the tokens that a rotation revokes: all join tokens, and all root tokens of
-// machines except the current token of each member.
+// obsoleteTokens returns the access tokens that a key rotation must revoke. These are the join tokens and the machines' root tokens.
+// Each member keeps only its current root token.
 func obsoleteTokens(v version, members []participant, tokens []kv.AccessToken) []kv.AccessToken {
 	current := map[string]bool{}
 	for _, p := range members {
@@ -135,8 +135,8 @@ func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
 	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool { return machine == "" || t.MachineName() != machine })
 }
 
-// strangers returns the names of members whose machines have no root token. Such a member can be a removed machine
-// that has returned: the removal has revoked its token, but the old cluster secret still lets it become a member.
+// strangers returns the names of members whose machines have no root token. These may be removed machines that have joined again. A
+// removal revokes the machine's token, but the machine still knows the cluster secret.
 func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
 	seen := map[string]int{}
 	for _, p := range members {

@@ -27,8 +27,8 @@ func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte
 	return all
 }
 
-// retire adds the key fingerprints in the list former to the cluster's list of replaced secrets and certificate authorities. It omits the
-// fingerprints of keys that are still in use according to the parameter current.
+// retire records in the cluster that old cluster secrets and certificate authorities must never be used again. The parameter "former"
+// lists their fingerprints. Those that are still in use are skipped.
 func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, current *state) error {
 	inUse := Fingerprints(current.Secrets, current.Authority.Authorities)
 	former = slices.DeleteFunc(former, func(key [sha256.Size]byte) bool { return slices.Contains(inUse, key) })
@@ -79,11 +79,11 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	return nil
 }
 
-// replaceOldTokens replaces the machines' root tokens again if the cluster's data is older than the last key rotation. This happens after a
-// recovery from an old copy of the data, in which the old tokens are still valid. Each member replaces its own root token, and revokes the
-// join tokens and the tokens of removed machines.
+// replaceOldTokens revokes tokens again that the last key rotation had revoked. A recovery from older data can make them valid again.
+// It replaces this member's root token, and revokes the join tokens and the tokens of removed machines.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
-	// keys.Replaced also contains the ID of the current token, so the search below must exclude that ID.
+	// The list keys.Replaced contains the IDs of the old tokens, but also that of the current token. Compute the current token's ID, so
+	// that this token is not treated as old.
 	current, invalid := kv.ParseSecretToken(keys.Token)
 	if keys.Phase != checked || invalid != nil {
 		return nil
@@ -106,8 +106,8 @@ func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
 		former := t.MachineName() != "" && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.Name == t.MachineName() })
 		return !former && !t.IsJoinToken() && !t.OfFirstMachine()
 	})
-	// Revoke this member's old root token last. The next call detects by that token that the replacement of the tokens was interrupted, and
-	// repeats it.
+	// Revoke this member's old root token last. As long as that token exists, the next call knows that the revocations are incomplete,
+	// and repeats them.
 	for _, t := range append(ended, tokens[own]) {
 		if _, err := s.host.Tokens.RevokeAccessToken(ctx, t.ID); err != nil && !errors.Is(err, kv.ErrTokenNotFound) {
 			return err

@@ -33,7 +33,8 @@ const (
 	checked                       // the final check has found no member that accepts an old key
 )
 
-// version identifies a rotation, and contains no secret. The zero value means none.
+// version identifies one rotation of the cluster's cryptographic keys. It contains no secret. The zero value means that there was no
+// rotation.
 type version struct {
 	Number uint64 `json:"number"`
 	// Now is true for an emergency key rotation (--now), which removes the old keys without a transition period.
@@ -41,7 +42,8 @@ type version struct {
 	// Secret and Authority are the IDs of the new keys.
 	Secret    string `json:"secret"`
 	Authority string `json:"authority"`
-	// Recipients contains the sorted IDs of the members to which the new keys were sent; see [recipients].
+	// Recipients lists the members that were sent the new cluster secret and certificate authority. It contains their sorted IDs; see
+	// [recipients].
 	Recipients string `json:"recipients,omitempty"`
 }
 
@@ -57,7 +59,7 @@ func (v version) compare(o version) int {
 	return cmp.Or(cmp.Compare(v.Number, o.Number), cmp.Compare(v.Authority, o.Authority))
 }
 
-// newKeys is the message that distributes the keys of a rotation.
+// newKeys is the message that carries the new cluster secret and certificate authority to the members during a key rotation.
 type newKeys struct {
 	Version   version    `json:"version"`
 	Secret    string     `json:"secret"`
@@ -98,18 +100,20 @@ type state struct {
 
 	Phase phase   `json:"phase"`
 	Next  newKeys `json:"next"`
-	// Token is the root token of the machine. The token in NextToken replaces it as soon as the cluster has stored that new token.
+	// NextToken is the new root token of the machine, and the field Token is the current one. NextToken becomes current as soon as the
+	// cluster has stored it.
 	NextToken string `json:"next_token"`
 	Token     string `json:"token,omitempty"`
-	// Replaced contains the hashes of the root tokens and certificate authorities that the machine's client profiles may still contain, and
-	// that must be replaced there with the current ones.
+	// Replaced contains the hashes of earlier and current root tokens and certificate authorities. If a client profile on this machine
+	// contains one of them, it gets the current one in its place.
 	Replaced []string `json:"replaced"`
-	// Retired contains the old secrets. The final check connects to the other members with each of them, and expects a rejection.
+	// Retired contains the old cluster secrets. The last step of the key rotation uses them to verify that the other members now reject
+	// them.
 	Retired []string `json:"retired,omitempty"`
 }
 
-// accept returns a copy of s that is in the first phase of the key rotation to the given keys. In this phase, the member accepts the new
-// cluster secret and certificate authority in addition to the earlier ones. token is the future root token of the machine.
+// accept returns a copy of s in the first phase of a key rotation. In this phase, the member trusts both the old and the new cluster
+// secret and certificate authority. token is the future root token of the machine.
 func (s state) accept(keys newKeys, token string) (state, error) {
 	switch order := keys.Version.compare(s.Next.Version); {
 	case order == 0:

@@ -22,7 +22,7 @@ type accessToken struct {
 	permissions []kv.Permission
 	provenance
 	limits kv.TokenLimits
-	// user holds the token's roles and key permissions, under the name from [kv.TokenUser].
+	// The embedded user holds the token's roles and key permissions. Its name is the result of [kv.TokenUser].
 	*user
 	// lastUsedHour is the [Hour] of the token's last use on this member, or 0. It is not
 	// replicated. The pointer is shared by all later versions of [Tables].
@@ -163,8 +163,8 @@ func newAccessToken(n *kv.AccessToken, roles []string, permissions []kv.Permissi
 	}
 }
 
-// checkTokenID rejects IDs whose first eight bytes are 0 or [kv.NoTokenMark]. In a
-// [kv.Caller], these values do not identify a token.
+// checkTokenID rejects a token ID whose first eight bytes equal 0 or [kv.NoTokenMark]. A [kv.Caller] identifies its token by these
+// bytes, and reserves both values.
 func checkTokenID(id kv.TokenID) error {
 	if mark := id.Mark(); mark == 0 || mark == kv.NoTokenMark {
 		return kv.Errorf(kv.InvalidArgument, "invalid access token ID %v: must be the SHA-256 of a random secret", id)
@@ -308,8 +308,8 @@ func (t *Tables) EnsureRootToken(id kv.TokenID, now kv.Time) (*Tables, error) {
 	return t.CreateAccessToken(&n)
 }
 
-// RequiresRoot reports whether only root may make the change c. This applies to each change with which a caller that has
-// [kv.ManageAuth] could gain root rights, or take root rights from another user.
+// RequiresRoot reports whether only root may make the change c. This keeps a caller with [kv.ManageAuth] from becoming root, or from
+// taking root rights away from another user.
 func (t *Tables) RequiresRoot(c *Change) bool {
 	switch c.Op {
 	case Disable:

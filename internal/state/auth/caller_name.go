@@ -6,9 +6,10 @@ import (
 	"github.com/concord-kv/concord/internal/layout/trust"
 )
 
-// CallerName returns the name that identifies a caller in counters and in the records of who created a token or lease. The argument
-// name is the [kv.Caller.User]. If the name of a user contains a colon, CallerName adds the prefix "user:", so that the user cannot be
-// confused with another kind of caller, such as "token:ci".
+// CallerName converts a [kv.Caller.User] to the name under which the caller is recorded, in statistics and as the creator of tokens and
+// leases.
+//
+// A user name with a colon gets the prefix "user:". Otherwise a user named "token:ci" would look like the access token "ci".
 func CallerName(name string, isUser bool) string {
 	if isUser && strings.Contains(name, ":") {
 		return "user:" + name

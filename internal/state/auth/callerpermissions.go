@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Permissions returns the roles of the caller, and the permissions of these roles and of its access
-// token. A caller that may do everything has the role root and no permissions.
+// Permissions returns the caller's roles, and all permissions from these roles and from its access token. For a caller with unlimited
+// access, the roles include "root" and the list of permissions is empty.
 func (s *Subject) Permissions() (roles []string, permissions []kv.Permission, err error) {
 	switch err := s.CheckRight(kv.AnyUser); {
 	case err != nil:

@@ -223,8 +223,8 @@ func (t *Tables) updateGrants(role string, deleted bool) {
 	})
 }
 
-// copyForRoleChange returns a copy of the user u, or nil if u does not have the role. If deleted is
-// true, the role is removed from the returned user.
+// copyForRoleChange copies the user u after a role was changed or deleted. A deleted role is removed from the copy. The result is nil
+// if u does not have the role.
 func (u *user) copyForRoleChange(role string, deleted bool) *user {
 	at, ok := slices.BinarySearch(u.roles, role)
 	if !ok {

@@ -9,10 +9,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Deadline returns the wall-clock time, in milliseconds since 1970, at which an access token expires. The argument mark is the token's
-// short ID ([kv.TokenID.Mark]). Unlike the cluster time, the wall-clock time also advances while the cluster is stopped. The result is
-// 0 for a token without a TTL, and below feature level 4. Each member compares the deadline with its own clock, so that one wrong
-// clock cannot delete a token.
+// Deadline returns when an access token expires, in Unix milliseconds. The argument is its [kv.TokenID.Mark]. The result is 0 if the
+// token has no TTL, or if the feature level is below 4.
+//
+// Unlike cluster time, this time keeps running while the cluster is stopped. Each member compares the deadline with its own clock. A
+// member with a wrong clock may thus reject the token, but cannot delete it.
 func (t *Tables) Deadline(mark uint64) int64 {
 	if t.accessTokens.nextExpiry != math.MaxInt64 {
 		if a := t.accessTokenByMark(mark); a != nil {
@@ -75,8 +76,8 @@ func (t *Tables) DecodeDeadlines(data []byte) error {
 	return r.err
 }
 
-// ExpiredToken describes an access token that has expired. The tables keep such records from feature level 4 on. ID is the
-// result of [kv.TokenID.String].
+// ExpiredToken describes an access token that has expired. Only clusters with feature level 4 or higher keep such records. ID is the
+// short form from [kv.TokenID.String].
 type ExpiredToken = struct {
 	ID, Name, Creator string
 	Deadline          int64

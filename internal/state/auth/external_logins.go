@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ruleSet contains the serial numbers of the rules that a login has matched, in eight bytes each. It is a string, so that
-// it can be the key of a map.
+// ruleSet identifies the login rules that a JWT has matched. It contains eight bytes per rule, its [trust.Rule.Serial]. It is a string,
+// so that it can be a map key.
 type ruleSet string
 
 func ruleSetOf(serials []uint64) ruleSet {
@@ -22,8 +22,8 @@ func ruleSetOf(serials []uint64) ruleSet {
 	return ruleSet(b)
 }
 
-// resolve returns the login rules whose serial numbers are in set. It returns nil if one of these rules was deleted or has received a new
-// serial number; both events end the rule's existing logins.
+// resolve looks up login rules by their serial numbers. It returns nil if any number is unknown, because the rule was deleted or
+// renumbered. Logins that used such a rule are no longer valid.
 func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	for ; len(set) >= 8; set = set[8:] {
 		at, ok := slices.BinarySearchFunc(t.rules, binary.BigEndian.Uint64([]byte(set[:8])), func(r *rule, serial uint64) int {
@@ -37,8 +37,8 @@ func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	return rules
 }
 
-// userOfRules returns an unnamed user that has the roles of all login rules in set. It returns nil if one of these rules was deleted or has
-// received a new serial number; both events end the rule's existing logins.
+// userOfRules returns an unnamed user with the combined roles of the given login rules. The rules are identified by serial numbers. If
+// a rule was deleted or has a new serial number, its logins are no longer valid, and the result is nil.
 func (t *Tables) userOfRules(set ruleSet) *user {
 	if len(t.rules) == 0 {
 		return nil
@@ -60,8 +60,8 @@ func (t *Tables) userOfRules(set ruleSet) *user {
 	return u
 }
 
-// ExternalSubject returns the [Subject] for a caller that has logged in with a JWT of an external issuer. When this login ends, the
-// caller's watches end too, as they do when an access token ends.
+// ExternalSubject returns the [Subject] for a caller that has logged in with a JWT of an external issuer. An expired login is treated
+// like an invalid access token, so the caller's watches end too.
 func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Subject {
 	s := Subject{tables: t, named: true, invalidToken: true}
 	u := t.userOfRules(token.rules)
@@ -102,8 +102,8 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 	case l.Renews && !t.canRenew(old, l.Name, wall):
 		return kv.ErrInvalidAuthToken
 	case old == nil && logins.Len() >= MaxLoginTokens:
-		// The number of logins is at its limit, so delete the login that expires first. Otherwise, Put would search all names for the
-		// one with the most tokens, which is slow because each Kubernetes pod has its own name.
+		// The login table is full, so evict the login that expires first. Do not leave the eviction to logins.Put, which scans all user
+		// names. That scan can be slow, because each Kubernetes pod logs in under its own name.
 		first, _ := logins.byDeadline.Min()
 		logins.Delete(first.ID)
 	}
@@ -116,7 +116,7 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 	return nil
 }
 
-// canRenew reports whether the caller with this name may renew the external login old at the wall-clock time wall.
+// canRenew reports whether the named caller may renew an existing OpenID Connect login. wall is the current wall-clock time.
 func (t *Tables) canRenew(old *LoginToken, name string, wall int64) bool {
 	return old.User == name && t.userOfRules(old.rules) != nil && wall < old.WallDeadline
 }
@@ -132,8 +132,8 @@ func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 	return counts
 }
 
-// CurrentLogins returns the external logins that are valid at the wall-clock time wall, sorted by name and deadline. The
-// argument who is empty for all logins, or is the ID of a login, or selects logins by name as in [trust.Selects].
+// CurrentLogins returns the external logins that are valid at the given wall-clock time, sorted by name and deadline. The argument
+// "who" filters them by login ID or by name; see [trust.Selects]. An empty filter selects all logins.
 func (t *Tables) CurrentLogins(logins *LoginTokens, who string, wall int64) (all []trust.CurrentLogin) {
 	for _, token := range logins.byMark.Values() {
 		selected := who == "" || who == token.ID.String() || trust.Selects(who, token.User)
@@ -147,8 +147,8 @@ func (t *Tables) CurrentLogins(logins *LoginTokens, who string, wall int64) (all
 	return all
 }
 
-// DescribeLogin describes an external login. valid is false if the login has ended because a login rule that it matched was deleted or has
-// received a new [trust.Rule.Serial].
+// DescribeLogin describes a login that was made with an external JWT. The login is no longer valid if one of its login rules was
+// deleted or has a new [trust.Rule.Serial].
 func (t *Tables) DescribeLogin(token *LoginToken) (l trust.CurrentLogin, valid bool) {
 	l = trust.CurrentLogin{Token: token.ID, Name: token.User, Deadline: token.WallDeadline, Root: t.loginIsRoot(token)}
 	for _, r := range t.resolve(token.rules) {

@@ -10,23 +10,24 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// cutoff records that the cluster refuses all JWTs of one [trust.Identity] that were issued at or before the given time. The time is
-// in milliseconds since 1970.
+// cutoff revokes the old JWTs of one [trust.Identity]. The cluster refuses those issued at or before cutoff.time, which is in
+// milliseconds since 1970.
 type cutoff struct {
 	identity string
 	time     int64
 }
 
 const (
-	// maxCutoffs limits the number of stored cutoffs, each of which refuses the old JWTs of one identity. Above the limit, the oldest
-	// cutoff is dropped. The limit is so high that the JWTs of a dropped cutoff have expired long before.
+	// maxCutoffs limits the number of stored cutoffs. A cutoff rejects the JWTs that were issued to an identity before its logout.
+	// Above the limit, the oldest cutoff is dropped. The limit is so high that the affected JWTs have long expired by then.
 	maxCutoffs = 1000
 	// issuerClockLead is how far the clock of a JWT issuer may be ahead of the cluster's clock, in milliseconds.
 	issuerClockLead = 60_000
 )
 
-// Offboarded reports whether a JWT must be refused because its owner was logged out by [Tables.LogOut], and the JWT may have been
-// issued before that logout. name is the name of the owner, and issuedAt is the issue time of the JWT.
+// Offboarded reports whether a JWT must be refused because [Tables.LogOut] has logged out its owner. The arguments are the owner's name
+// and the JWT's issue time. A JWT is refused if it may have been issued before the logout. This allows for an issuer's clock that is
+// ahead; see issuerClockLead.
 func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	identity := trust.Identity(name)
 	return slices.ContainsFunc(t.cutoffs, func(c cutoff) bool { return issuedAt <= c.time && c.identity == identity })
@@ -68,8 +69,8 @@ func (s *Subject) ruleNames() (names []string) {
 	return names
 }
 
-// Identities returns each [trust.Identity] that matches the name in the argument who; see [trust.Selects]. It returns only identities
-// that occur in the tables or in logins, so that the offboarding of a mistyped name does not appear to succeed.
+// Identities returns the external (JWT) identities that match the given name; see [trust.Selects]. It searches only the identities in
+// the auth tables and in current logins. A mistyped name thus matches nothing, and revoking its access does not appear to succeed.
 func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	add := func(names ...string) {
 		for _, name := range names {
@@ -128,8 +129,8 @@ func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	return steps
 }
 
-// externalNames returns the names that the offboarded person has at external JWT issuers. If o.Who is an email address, the result
-// also contains a name that consists only of this address, without an issuer.
+// externalNames returns the OpenID Connect login names of the person whose access is being revoked. If o.Who is an email address, the
+// result includes a name that consists of only this address, with no issuer.
 func (o *Offboarding) externalNames() []string {
 	names := slices.Clone(o.Identities)
 	if strings.Contains(o.Who, "@") {
@@ -143,8 +144,8 @@ func (o *Offboarding) externalNames() []string {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// conditionFor returns a claim condition (CLAIM=VALUE) of the rule r that refers to one of the given external names, by subject or by
-// email address. It returns "" if r has no such condition.
+// conditionFor checks whether the login rule r names one of the given JWT identities, by subject or email address. It returns the
+// matching condition, such as "sub=alice", or "".
 func conditionFor(r *rule, names []string) string {
 	for _, condition := range r.Claims {
 		_, value, _ := strings.Cut(condition, "=")

@@ -118,7 +118,8 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 	next := *t
 	oldIssuer := t.findIssuer(c.Issuer.Name)
 	oldRule := t.findRule(c.Rule.Name)
-	// Only root may change an issuer, or a rule with the role root. A caller with [kv.ManageAuth] could otherwise gain root rights.
+	// Only root may change a JWT issuer, or a login rule that grants the role root. Otherwise a caller with [kv.ManageAuth] could make
+	// itself root.
 	changesIssuer := c.Op < SetRule
 	affectsRoot := oldRule.grantsRoot() || slices.Contains(c.Rule.Roles, kv.RootName)
 	requiresRoot := changesIssuer || affectsRoot
@@ -205,8 +206,8 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		next.Serial = t.nextNumber()
 	}
 	if sameCallers {
-		// The lineage (chain of creators) of a login rule lists every caller that has granted a part of the rule's access. Therefore, add
-		// the current caller to the lineage only if the change adds a role.
+		// next.lineage lists who is responsible for the access that this login rule grants. Keep the old list. Add the caller who edits
+		// the rule only if the edit adds a role.
 		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
 		if !addsRole {
 			next.lineage = nil

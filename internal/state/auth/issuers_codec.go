@@ -67,7 +67,8 @@ func DecodeTrustChange(data []byte) (_ TrustChange, ok bool) {
 	return c, r.err == nil && len(r.data) == 0 && c.Op != 0
 }
 
-// AppendTrust appends the issuers, the rules and the external logins.
+// AppendTrust encodes the state for logins with external JWTs, and appends it to dst. This state includes the trusted issuers, the
+// login rules and the current logins.
 func (t *Tables) AppendTrust(dst []byte, logins *LoginTokens) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.counter), uint64(len(t.issuers)))
 	for _, i := range t.issuers {
@@ -88,8 +89,8 @@ func (t *Tables) AppendTrust(dst []byte, logins *LoginTokens) []byte {
 	return dst
 }
 
-// DecodeTrust reads the result of [Tables.AppendTrust] into t and logins. It modifies both, so call it only directly
-// after [Decode].
+// DecodeTrust decodes JWT issuers, login rules and external logins, as encoded by [Tables.AppendTrust]. It modifies t and logins in
+// place. Tables are otherwise immutable, so call it only directly after [Decode].
 func (t *Tables) DecodeTrust(data []byte, logins *LoginTokens) error {
 	r := reader{data: data}
 	t.counter = r.atMost(math.MaxUint64)

@@ -21,10 +21,11 @@ type lineage []string
 const (
 	userPrefix, tokenPrefix, machinePrefix = "user:", "token:", "machine:"
 	issuerPrefix, rulePrefix               = "issuer:", "rule:"
-	// unknownCaller is the placeholder in a credential's chain of creators for creators whose names were not recorded.
+	// unknownCaller stands for an unknown creator in a [lineage]. A lineage lists who created a credential, who created that creator,
+	// and so on.
 	unknownCaller = "?"
-	// maxLineage limits the length of a credential's chain of creators, which grows each time a token creates its own successor. Entries in
-	// the middle of a longer chain are replaced by unknownCaller.
+	// maxLineage limits the length of a credential's chain of creators: its creator, the creator's creator, and so on. The chain grows
+	// each time that a token creates its own successor. In a longer chain, the middle names are replaced by "?".
 	maxLineage = 32
 )
 
@@ -37,7 +38,8 @@ func (l lineage) with(names ...string) lineage {
 	return l
 }
 
-// ownLineage returns the names of the callers in u's chain of creators (see the type lineage), followed by the name of u itself.
+// ownLineage returns who created u, who created that creator, and so on. The earliest creator comes first, and u itself is last; see
+// [lineage].
 func (u *user) ownLineage() lineage {
 	if u.lineage == nil {
 		return lineage{unknownCaller, userPrefix + u.name}
@@ -45,8 +47,8 @@ func (u *user) ownLineage() lineage {
 	return u.lineage.with(userPrefix + u.name)
 }
 
-// tokenLineage returns the chain of creators of the access token a, followed by the name of that token. The function find looks up a
-// token by name, and depth counts recursive calls.
+// tokenLineage returns the ancestry of an access token: first its chain of creators, then its own name. The callback looks up a token
+// by name. depth is the recursion depth.
 func tokenLineage(a *accessToken, find func(name string) *accessToken, depth int) lineage {
 	token, l := a.export(), a.lineage
 	if l == nil && a.creator != "" {
@@ -76,7 +78,7 @@ func creatorLineage(a *accessToken, find func(name string) *accessToken, depth i
 	return l.with(qualified(a.creator))
 }
 
-// qualified converts a [CallerName] to the form in which a lineage (a credential's chain of creators) stores it.
+// qualified adds the prefix "user:" to a [CallerName] that has no prefix yet. The creators of a credential are recorded in this form.
 func qualified(name string) string {
 	if strings.Contains(name, ":") {
 		return name
@@ -98,7 +100,8 @@ func (t *Tables) tokenFinder() func(string) *accessToken {
 	}
 }
 
-// lineage returns the chain of creators to store in a credential that this caller creates. It returns nil if the caller has no name.
+// lineage returns the chain of creators for a credential that this caller creates. The earliest creator comes first, and the caller
+// itself is last. It returns nil if the caller has no name.
 func (s *Subject) lineage() lineage {
 	switch {
 	case s.accessToken != nil:
@@ -111,16 +114,16 @@ func (s *Subject) lineage() lineage {
 	return nil
 }
 
-// RecordTokenCreator stores the caller, and the caller's own creators, as the lineage of the new token id. It modifies t, so call it
-// before other goroutines can read t.
+// RecordTokenCreator records who has created the given token: the caller, the creator of that caller, and so on. It modifies t, so call
+// it before other goroutines can read t.
 func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	a := t.findAccessToken(id)
 	a.lineage = caller.lineage()
 	if a.lineage != nil {
 		return
 	}
-	// The token of a machine inherits the chain of creators of the invitation with which the machine has joined. That invitation no longer
-	// exists, but it has created another token, which reserves the machine's name. Copy the chain from that token.
+	// Whoever created a join token also counts as the creator of the joining machine's token. The join token is already deleted. But
+	// the token that reserves the machine's name has the same creators, so copy them from there.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage
@@ -128,8 +131,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	}
 }
 
-// RecordPasswordSetter stores the caller and the caller's own creators as the lineage of a user, if the change c has added the user or set
-// its password. It modifies t, so call it only directly after [Tables.With].
+// RecordPasswordSetter records the caller as the creator of a user's password. It also records who created the caller's credential, and
+// so on. It does nothing unless c adds a user or sets a password. It modifies t, so call it only directly after [Tables.With].
 func (t *Tables) RecordPasswordSetter(c *Change, caller *Subject) {
 	u := t.findUser([]byte(c.Name))
 	setsPassword := c.Op == SetPassword && !u.noPassword
@@ -167,8 +170,8 @@ func (t *Tables) AppendRecords(dst []byte, logins *LoginTokens) []byte {
 	return dst
 }
 
-// DecodeRecords reads the result of [Tables.AppendRecords] into t and logins. It modifies both, so call it only directly
-// after [Decode].
+// DecodeRecords decodes the additional data about credentials that [Tables.AppendRecords] has written. It modifies t and the login
+// tokens in place, so call it only directly after [Decode].
 func (t *Tables) DecodeRecords(data []byte, logins *LoginTokens) error {
 	r := reader{data: data}
 	text := func() string { return r.string(math.MaxInt32) }

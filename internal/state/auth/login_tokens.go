@@ -157,9 +157,8 @@ func (t *LoginTokens) deleteEarliest(user string) {
 	t.delete(first.ID.Mark())
 }
 
-// userWithMostTokens returns the user with the most tokens. If several users have equally many, it
-// returns the first by name. It examines every user, but even with many users this is faster than
-// the password check of a login.
+// userWithMostTokens returns the user with the most login tokens. In a tie, the name that sorts first wins. Scanning all users is
+// acceptable, because it takes less time than the password check of one login.
 func (t *LoginTokens) userWithMostTokens() (name string) {
 	most := 0
 	for user, n := range t.countByUser { // the result does not depend on the order

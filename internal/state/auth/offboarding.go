@@ -29,8 +29,8 @@ type Step struct {
 	Token                kv.TokenID
 	// Root is true if the credential has the role root.
 	Root bool
-	// Old is true if the offboarding is limited to recent credentials, and leaves this credential valid because of its age. This happens if
-	// the credential or one of its creators is not in [Offboarding.Changed].
+	// Old is true if the credential stays valid because of its age, or the age of one of its creators. This happens only if the
+	// operator has limited the offboarding to credentials that were created or changed after a chosen time; see [Offboarding.Changed].
 	Old bool
 	// EndsCaller is true if this step deletes a rule that the caller's own login has matched. That ends the login, so this caller cannot
 	// complete the offboarding.
@@ -46,26 +46,30 @@ type Offboarding struct {
 	Keep []string
 	// Members are the names of the current members.
 	Members []string
-	// Caller is the caller that requests the offboarding. The offboarding does not end this caller's own credential.
+	// Caller is who has requested the offboarding. The credential used for this request is not revoked.
 	Caller Subject
 	// Logins contains the external logins.
 	Logins *LoginTokens
-	// Identities contains the external (JWT) identities that match the field Who, as returned by [Tables.Identities].
+	// Identities lists the JWT identities of the person or machine that loses access (Offboarding.Who); see [Tables.Identities].
 	Identities []string
-	// Changed contains the credentials and issuers that were created or changed since a time that the operator has given. If Changed
-	// is not nil, the offboarding keeps all credentials that are not in it.
+	// Changed contains the credentials and JWT issuers that were created or modified after a time that the operator has specified. If
+	// it is not nil, older credentials stay valid. This does not protect the credentials of Who itself, the tokens of machines, or join
+	// tokens.
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
 
-	// old contains the credentials that are not in the field Changed. kept contains the credentials that the field Keep selects. The
-	// offboarding keeps both groups, and also the credentials that they have created.
+	// The credentials in these two sets are not revoked, and neither is any credential that was created with them. The first set holds
+	// the credentials that were not changed recently; see [Offboarding.Changed]. The second holds those that [Offboarding.Keep]
+	// exempts.
 	old, kept map[string]bool
-	// redirected contains the JWT issuers that are in the field Changed, and the rules of these issuers; see isRedirected.
+	// redirected contains the recently changed JWT issuers and their login rules. An attacker may have changed these issuers to log in
+	// with forged JWTs.
 	redirected map[string]bool
 }
 
-// lineageEntries converts a name or a token ID to the matching names in the form that a lineage uses, such as "user:alice".
+// lineageEntries returns the full names that a short name or a token ID can stand for. For example, "alice" gives "user:alice",
+// "token:alice" and "machine:alice". The creators of a credential are recorded in this form.
 func (t *Tables) lineageEntries(name string) []string {
 	prefix := name[:strings.Index(name, ":")+1] // empty if name has no colon
 	if slices.Contains([]string{userPrefix, machinePrefix, issuerPrefix, rulePrefix}, prefix) {
@@ -83,8 +87,8 @@ func (t *Tables) lineageEntries(name string) []string {
 	return []string{userPrefix + name, tokenPrefix + name, machinePrefix + name}
 }
 
-// PlanOffboarding returns a step for each credential of o.Who, for each credential that o.Who has created directly or indirectly, and
-// for each credential of unknown origin. It only plans these steps, and does not execute them.
+// PlanOffboarding plans how to remove the access of o.Who, but changes nothing. It returns one step per credential. The plan covers the
+// credentials that o.Who owns or has created, even indirectly, and those of unknown origin.
 func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	who, find := t.lineageEntries(o.Who), t.tokenFinder()
 	o.redirected = t.redirected(o.Changed)
@@ -137,8 +141,9 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	return steps, nil
 }
 
-// oldCredentials returns the names of the credentials that are not in changed, the set of recently created or changed credentials; see
-// [Offboarding.Changed]. It returns nil if changed is nil.
+// oldCredentials returns the set of credentials that were not created or changed recently. The argument names the recently changed
+// credentials; see [Offboarding.Changed]. A nil argument gives a nil result. The root tokens of machines and join tokens never count as
+// old.
 func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	if changed == nil {
 		return nil
@@ -146,8 +151,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// Never exempt the token of a machine from the offboarding because of its age: the machine stores the token's secret itself, and
-		// not only a hash of it.
+		// Machine tokens and join tokens are never exempt from revocation because of their age. A machine stores its secret token
+		// itself, and not only a hash.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
@@ -160,8 +165,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	return old
 }
 
-// redirected returns the names of the JWT issuers that are in the set changed, including deleted issuers, and the names of their login
-// rules. A change of an issuer can allow other people to match these rules; see [Offboarding.isRedirected].
+// redirected finds the login rules that may have accepted forged JWTs. Whoever changes a JWT issuer can forge logins for all its rules.
+// The result names the changed or deleted issuers, and their rules. The argument is [Offboarding.Changed].
 func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	names := map[string]bool{}
 	for name := range changed { // the order has no effect
@@ -173,8 +178,8 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	return names
 }
 
-// isRedirected reports whether name, an entry in a chain of creators, is a JWT issuer in o.Changed or a login rule of such an issuer. This
-// matters because an attacker who has changed an issuer may have logged in with forged JWTs, even if the rule itself is trustworthy.
+// isRedirected reports whether name refers to a changed JWT issuer (see o.Changed), or to one of its login rules. An attacker who has
+// changed an issuer can log in with forged JWTs. Even an unchanged rule of that issuer therefore cannot be trusted.
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
 // keptCredentials returns the names of the credentials that the offboarding must not revoke: those in o.Keep that exist.
@@ -191,15 +196,15 @@ func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	return kept
 }
 
-// Ends reports whether this step of an offboarding plan ends the access of its credential: it revokes a token, removes the credential or
-// disables a password.
+// Ends reports whether this step makes a credential unusable, by revoking, removing or disabling it.
 func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides whether the offboarding revokes or keeps one credential, and returns s with this decision. On entry, s.Action must be the
-// action that would revoke the credential. The argument l is the credential's chain of creators, and the argument who contains the names of
-// the offboarded person as they appear in such a chain. In the result, Action is empty if the credential is not related to that person.
+// step decides whether a credential is revoked when a person loses access. The first argument lists the person's names. l lists the
+// credential's creators, followed by the credential itself.
+//
+// s proposes the revocation, and the result is the final decision. Its Action is empty if the credential is unrelated to the person.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -216,8 +221,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine):
-				// Keep the credential: the offboarded person has only invited this machine, and does not own the credentials that
-				// were later created on it.
+				// The offboarded person has invited a machine, and this credential was created on that machine. The machine is still a
+				// member, and the person does not own its credentials. So keep the credential.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:
@@ -244,8 +249,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	return s
 }
 
-// keep changes an offboarding plan (the list steps) so that the credentials with the given names remain valid. It reports whether the plan
-// contains at least one of these credentials.
+// keep changes the given steps so that they do not revoke the named credentials. It reports whether any step concerns one of these
+// credentials.
 func keep(steps []Step, names []string, reason string) (found bool) {
 	for i := range steps {
 		if s := &steps[i]; slices.Contains(names, s.Credential) {

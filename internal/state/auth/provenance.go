@@ -47,7 +47,8 @@ func (t *Tables) DecodeProvenances(data []byte) error {
 	return r.err
 }
 
-// Origin returns the [kv.AccessToken.Origin] of a token that this caller creates.
+// Origin returns the name of the machine that owns the caller's access token, or that has created it directly or indirectly. It returns
+// "" if there is none. Tokens that the caller creates inherit this name as [kv.AccessToken.Origin].
 func (s *Subject) Origin() string {
 	if s.accessToken == nil {
 		return ""
@@ -56,8 +57,8 @@ func (s *Subject) Origin() string {
 	return cmp.Or(token.MachineName(), token.Origin)
 }
 
-// CreateMachineToken is like [Tables.CreateAccessToken] for the root token of a machine. If a permanent root token with the ID n.ID
-// already exists and names no machine, CreateMachineToken only stores n.Machine in that token.
+// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token for the machine n.Machine. If n.ID is already a
+// permanent root token that belongs to no machine, the machine gets that token instead.
 func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	validName := n.Machine != "" && checkLabel(n.Machine) == nil
 	permanentRoot := n.Expires == 0 && slices.Contains(n.Roles, kv.RootName)

@@ -11,19 +11,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Ending tells [Tables.End] which credentials and permissions to remove from a restored backup, because they have expired or were revoked
-// after the backup was made.
+// Ending contains the arguments of [Tables.End], which cleans up the credentials and permissions of a restored backup. End removes
+// those that have expired or were revoked since the backup.
 type Ending struct {
-	// Later contains the tables of a state of the same cluster that is newer than the backup, or is nil. If it is set, [Tables.End]
-	// keeps only the access that both the backup and this newer state grant.
+	// Later contains the cluster's auth tables from some time after the backup, or is nil. If it is set, [Tables.End] keeps only the
+	// access that both the backup and these newer tables grant.
 	Later *Tables
-	// Time is the cluster time of the backup, and Now the wall-clock time of the restore in milliseconds.
+	// The field Time is the cluster time of the backup. The field Now is the wall-clock time of the restore, in milliseconds.
 	Time kv.Time
 	Now  int64
-	// Machines is true if [Tables.End] must remove the root tokens of machines and the join tokens.
+	// Machines makes [Tables.End] remove the join tokens, and the root token of each machine.
 	Machines bool
-	// Except contains the tokens of machines and the join tokens that must not be removed although the field Machines is true. If Except is
-	// nil, there are no such exceptions.
+	// Except contains tokens that the option [Ending.Machines] must not remove. It can be nil.
 	Except *Tables
 }
 
@@ -31,8 +30,8 @@ type Ending struct {
 type Ended struct {
 	// Changes contains one line of text for each changed token, user and role.
 	Changes []string
-	// Root is true if one of the changes affects a credential with the role root, or enables authentication. The operator may then be
-	// unable to log in as root.
+	// Root is true if the operator may no longer be able to log in as root. That is the case if [Tables.End] has changed a root
+	// credential, or has enabled authentication.
 	Root bool
 }
 
@@ -43,14 +42,15 @@ func (e *Ended) add(root bool, format string, args ...any) {
 	}
 }
 
-// End removes the credentials and permissions that have expired or were revoked since a backup, as described by e. It returns the new
-// tables and a list of the changes. End never adds access. It can remove the last root credential.
+// End removes the credentials and permissions that have expired or were revoked since a backup. t comes from that backup, and e
+// describes what has happened since. End returns the new tables and a list of the changes. It never grants anything, and can remove
+// even the last root credential.
 func (t *Tables) End(e Ending) (*Tables, Ended) {
 	var ended Ended
 	next := *t
 	if e.Later != nil {
-		// Each JWT that the old cluster has issued contains an auth revision. Choose a higher revision than the old cluster is known
-		// to have used, so that these JWTs count as outdated.
+		// Set the auth revision higher than any known revision of the old cluster. This invalidates the old cluster's JWTs, because
+		// each JWT contains the auth revision at which it was issued.
 		next.revision = max(t.revision, e.Later.revision) + 1
 		next.limitRoles(e.Later, &ended)
 		next.limitUsers(e.Later, &ended)
@@ -107,7 +107,8 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 	return change, true
 }
 
-// limitUsers removes from t each user, password and role assignment that is missing in the argument later, a newer version of the tables.
+// limitUsers keeps a restore from bringing back revoked access. It removes from t the users, passwords and role assignments that the
+// given newer tables no longer contain.
 func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	var users []*user
 	cache := grantsCache{}
@@ -135,7 +136,8 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	t.users = users
 }
 
-// limitTrust removes from t each JWT issuer and login rule that is missing in the argument later, a newer version of the tables.
+// limitTrust restricts the JWT issuers and login rules in t to what the newer tables "later" still allow. For example, it removes a
+// rule that has since been deleted.
 func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	t.cutoffs = later.cutoffs
 	for _, i := range t.issuers {
@@ -166,10 +168,11 @@ func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	})
 }
 
-// commonWith returns an issuer that accepts only the callers that both i and its newer version later accept. The two versions may
-// differ in their keys, and in their scopes, because a scope only adds claims. If any other setting differs, commonWith returns nil,
-// because that setting decides whose JWTs are accepted and neither value is safe: the old value may have been withdrawn, and an
-// attacker may have set the new one.
+// commonWith merges the old and new settings of a JWT issuer. The result accepts only callers that both accept. The signing keys may
+// differ. So may the OAuth scopes, which only add claims.
+//
+// Any other difference changes who can log in, so commonWith returns nil. The old settings may have been withdrawn, and the new ones
+// may come from an attacker.
 func (i *issuer) commonWith(later *issuer) *issuer {
 	if later == nil {
 		return nil
@@ -185,9 +188,10 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks compares t with the argument later, a newer version of the tables, and lists the access that only the newer version grants. It
-// returns one line of text per credential or role. It omits the tokens of machines, because a machine gets a new token when it joins. It
-// also omits expired tokens; the argument now is the current wall-clock time.
+// Lacks compares t with newer auth tables. It returns one line for each credential or role that is missing in t, or grants less there.
+//
+// It skips tokens that have expired at the given wall-clock time. It also skips machine tokens, because a machine gets a new token when
+// it joins.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
@@ -237,9 +241,10 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns a copy of t with additional roles, users, tokens, JWT issuers and login rules, and the names of these additions. It
-// copies them from the argument former. It skips an item that exists in t or in any element of the argument seen. It also skips revoked
-// tokens and tokens of machines.
+// WithUnseen returns a copy of t, extended by the roles, users, tokens, JWT issuers and login rules of an earlier cluster. It also
+// returns the names of the added items.
+//
+// It skips revoked tokens and machine tokens. It also skips items that exist in t, or in any of the tables in the last argument.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
@@ -315,8 +320,8 @@ func (t *Tables) SharesCredential(other *Tables) bool {
 	return slices.ContainsFunc(t.accessTokens.list, hasToken) || slices.ContainsFunc(t.users, hasPassword)
 }
 
-// Shifted returns a copy of t in which offset is added to the creation and expiry time of each access token. In a state whose cluster
-// time is greater by offset, the tokens therefore have the same age and remaining lifetime as before.
+// Shifted returns a copy of t with offset added to the creation and expiry time of each access token. Use it to move tokens to a state
+// machine whose cluster time differs by offset. The tokens then keep their age and remaining lifetime.
 func (t *Tables) Shifted(offset kv.Time) *Tables {
 	return t.editAccessTokens(func(a *accessToken) bool {
 		a.created = max(a.created+offset, 1)
@@ -342,7 +347,8 @@ func commonRoles(a, b []string) []string {
 	})
 }
 
-// limitRoles removes from t each role and permission that is missing in the argument later, a newer version of the tables.
+// limitRoles keeps a restore from bringing back revoked access. It removes from t the roles and permissions that the given newer tables
+// no longer contain.
 func (t *Tables) limitRoles(later *Tables, ended *Ended) {
 	var roles []*role
 	for _, r := range t.roles {

@@ -20,13 +20,13 @@ type Subject struct {
 	// for an anonymous caller, and for an access token that does not exist.
 	revision uint64
 	named    bool // whether the caller has a name
-	// invalidToken is true if the caller's token is unknown, expired or of another user, or if the
-	// user was deleted or its password has changed.
+	// invalidToken is true if the caller's token is unknown, has expired, or belongs to another user. It is also true if the user was
+	// deleted or has a new password.
 	invalidToken bool
 }
 
-// Subject returns the [Subject] for a caller that authenticated with a password at this
-// auth revision. A caller without a name is anonymous.
+// Subject returns the permissions of a user who has logged in with a password. The revision is the auth revision at the time of the
+// login. An empty name means an anonymous caller.
 func (t *Tables) Subject(name []byte, revision uint64) Subject {
 	switch {
 	case !t.enabled:
@@ -45,11 +45,10 @@ type Credentials struct {
 	Mark     uint64
 }
 
-// TokenSubject returns the [Subject] for a caller that uses a token. The argument token is the
-// login token that c.Mark identifies. If there is none (nil), c.Mark may identify an access token.
+// TokenSubject returns the permissions of a client that has sent a token. Before the call, look up c.Mark among the login tokens, and
+// pass the result. If the result is nil, TokenSubject looks for an access token instead.
 //
-// As in etcd, a valid login token authenticates the caller at the current auth revision, unless the
-// user's password has changed since the login.
+// As in etcd, a login token survives changes of the auth revision, but not a change of the user's password.
 func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Subject {
 	s := t.Subject(c.Name, c.Revision)
 	if s.tables == nil {

@@ -24,8 +24,8 @@ func (t *Table) SetCreator(id kv.LeaseID, name string) bool {
 	return true
 }
 
-// countLeases adds n to the number of leases that the creator with this name has. It returns a string equal to name, whose memory all
-// leases of this creator share.
+// countLeases adds n to the lease count of the named creator. It returns an interned copy of name, so that all leases of this creator
+// share one string.
 func (t *Table) countLeases(name string, n int64) string {
 	if name == "" {
 		return ""
@@ -41,7 +41,7 @@ func (t *Table) countLeases(name string, n int64) string {
 	return c.name
 }
 
-// CreatedBy returns the number of leases of a creator.
+// CreatedBy returns how many of the current leases were created by the named caller.
 func (t *Table) CreatedBy(name string) int64 {
 	c, _ := t.creators.Get(name)
 	return c.leases

@@ -1,9 +1,7 @@
-// Package lease stores the deadlines of the key space: leases with their
-// attached keys, and the keys that have a TTL of their own.
+// Package lease tracks when keys expire. It stores leases with their attached keys, and keys that have their own TTL.
 //
-// All times are cluster times that the caller passes in. Nothing expires by
-// itself: a lease exists until [Table.Revoke] is called, even long after its
-// deadline. [Table.Expired] returns the leases that can be revoked.
+// The package reads no clock; the caller passes in the cluster time. Nothing expires by itself: a lease exists until [Table.Revoke] is
+// called, even long after its deadline. [Table.Expired] returns the leases that can be revoked.
 package lease
 
 import (
@@ -27,7 +25,7 @@ type Lease struct {
 	Deadline kv.Time
 	// Generation counts the renewals.
 	Generation uint64
-	// Creator is empty until [Table.SetCreator] is called.
+	// Creator is the name of the caller that has created the lease. It is empty until [Table.SetCreator] is called.
 	Creator string
 }
 
@@ -37,9 +35,8 @@ func (l Lease) Duration() time.Duration { return time.Duration(l.TTL) * time.Mil
 // Remaining returns the time from now until the deadline, or 0 after the deadline.
 func (l Lease) Remaining(now kv.Time) time.Duration { return max(0, l.Deadline.Sub(now)) }
 
-// record is a lease as stored in [Table]. A renewal changes the field deadline, but does not move
-// the lease in the index Table.deadlines. This saves two index updates. The index lists the lease
-// under the older time indexedDeadline until [Table.Expired] moves it.
+// record is a lease as stored in [Table]. To keep renewals cheap, they do not update the index that sorts leases by deadline. The lease
+// stays in that index at its old deadline, indexedDeadline, until [Table.Expired] moves it.
 type record struct {
 	ttl             int64
 	deadline        kv.Time
@@ -53,13 +50,13 @@ type record struct {
 // goroutines may read the result of [Table.Copy].
 type Table struct {
 	leases *btree.Map[kv.LeaseID, record]
-	// deadlines has one element per lease: the lease's field indexedDeadline followed by the lease ID, both big endian.
+	// deadlines sorts the leases by deadline. Each element consists of a lease's indexedDeadline and its ID, both big endian.
 	deadlines *set
 	// attached has one element per key with a lease: the lease ID (big endian), then the key.
 	attached *set
 	// ttls has one element per key with a TTL: the expiry time (big endian), then the key.
 	ttls *set
-	// creators maps the name of each caller that has created an existing lease to the number of its leases.
+	// creators counts the existing leases per caller that created them. The map key is the caller's name.
 	creators *btree.Map[string, creator]
 	// scratch is the memory for the strings that deadlineEntry and keyEntry return.
 	scratch []byte
@@ -122,8 +119,8 @@ func (t *Table) insert(l Lease) {
 	t.deadlines.insert(t.deadlineEntry(l.Deadline, l.ID))
 }
 
-// Renew sets the deadline to a full TTL after now and increments the
-// generation. It returns [kv.ErrLeaseNotFound] if the lease does not exist.
+// Renew sets the lease's deadline to now + TTL, and increments its renewal counter, [Lease.Generation]. It returns
+// [kv.ErrLeaseNotFound] if the lease does not exist.
 func (t *Table) Renew(id kv.LeaseID, now kv.Time) (Lease, error) {
 	r, ok := t.leases.Get(id)
 	if !ok {
@@ -190,11 +187,11 @@ func (t *Table) SetTTL(key []byte, old, expires kv.Time) {
 	}
 }
 
-// Expired appends the leases whose deadline is at or before now, until the slice has max elements.
-// more is true if another call may find more expired leases.
+// Expired appends the leases with deadline <= now to the slice, up to a length of max. The second result is true if other leases may
+// have expired too.
 //
-// Expired also moves up to max renewed leases to their new position in the deadline index. This
-// affects only the result of NextDeadline.
+// The deadline index can still list a renewed lease under its old deadline. Expired corrects up to max such entries. This side effect
+// is visible only in NextDeadline.
 func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more bool) {
 	type indexEntry struct {
 		id       kv.LeaseID
@@ -226,8 +223,8 @@ func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more b
 	return leases, more
 }
 
-// ExpiredKeys yields the keys whose TTL expired at or before now, with their expiry times, earliest
-// first. The keys are part of the table's memory, as in [Table.Keys].
+// ExpiredKeys yields the keys that have expired by the given time, with their expiry times, earliest first. The keys are not copies. Do
+// not modify them, and do not change the table during the iteration.
 func (t *Table) ExpiredKeys(now kv.Time) iter.Seq2[kv.Time, []byte] {
 	return func(yield func(kv.Time, []byte) bool) {
 		for e := range t.ttls.from("") {

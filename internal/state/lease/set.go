@@ -8,8 +8,8 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// pageBytes is the page size above which a page is split. A page is searched
-// linearly; 2 KiB contain about 50 entries.
+// pageBytes is the size above which a page, a memory block of the sorted set, is split. Each page is searched linearly; 2 KiB hold
+// about 50 entries.
 const pageBytes = 2 << 10
 
 // set is an ordered set of byte strings. It is a tree of pages, and each page packs many strings
@@ -20,7 +20,8 @@ type set struct {
 	// pages contains the pages in order. The key of each page is a lower bound of
 	// its entries; the key of the first page is "".
 	pages *btree.Map[string, *page]
-	// epoch counts the calls of the method copy. A page that was created at a lower count may be shared with a copy, and must not change.
+	// epoch is the number of times that the set was copied. It implements copy-on-write: a page from an earlier epoch may be shared
+	// with a copy, and must not be modified.
 	epoch uint64
 	count int
 }

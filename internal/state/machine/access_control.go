@@ -99,8 +99,8 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	if !caller.Restricted() {
 		return nil
 	}
-	// Reject a suspended token before the request ID of a transaction is recorded. A suspension is only temporary, so the client must be
-	// able to repeat the request later.
+	// Reject a suspended token early, before a transaction's result is saved under its request ID. The client can then repeat the
+	// request after the suspension has ended.
 	if caller.Limits().Suspended {
 		return kv.ErrTokenSuspended
 	}
@@ -220,8 +220,8 @@ func (v View) AuthorizeWatch(w *kv.WatchRequest) error {
 	return v.caller.CheckWatch(kv.ReadAccess, w.Key, w.End)
 }
 
-// AuthorizeTxn returns nil if the caller may run t. It does not check the permissions for the other
-// keys of a lease that t uses; only [Machine.Apply] checks those.
+// AuthorizeTxn returns nil if the caller may run t. If t attaches a key to a lease, the caller also needs permissions for the lease's
+// other keys. Only [Machine.Apply] checks those permissions.
 func (v View) AuthorizeTxn(t *kv.Txn) error {
 	if v.m.managesSchema(&v.caller, t) {
 		return nil
@@ -235,9 +235,8 @@ func (v View) AuthorizeTxn(t *kv.Txn) error {
 	})
 }
 
-// authorizeLeases returns nil if the caller may read all keys of these leases. The keys can be
-// newer than the view, but the permissions are those of the view. If permissions have changed since
-// the view was created, authorizeLeases therefore returns [kv.ErrAuthOldRevision], as etcd does.
+// authorizeLeases returns nil if the caller may read all keys that are now attached to these leases. It uses the permissions from the
+// time when v was opened. If they have changed since then, it returns [kv.ErrAuthOldRevision], as etcd does.
 func (v View) authorizeLeases(leases *lease.Table, ids ...kv.LeaseID) error {
 	if v.caller.IsRoot() {
 		return nil

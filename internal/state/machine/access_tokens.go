@@ -182,8 +182,8 @@ func affectsRootToken(tables *auth.Tables, op byte, n *kv.AccessToken) bool {
 	return op == accessTokenBootstrap || op == accessTokenEnsureRoot
 }
 
-// expireAccessTokens removes expired access tokens. It runs at the start of each entry,
-// so a lookup does not need to check the expiry time. It also removes a part of the expired external logins.
+// expireAccessTokens removes all expired access tokens, and a limited number of expired JWT logins. It runs before each log entry is
+// applied. A lookup of an access token therefore needs no expiry check.
 func (m *Machine) expireAccessTokens() {
 	const maxLogins = 1024
 	m.access.tokens.External.Expire(m.applied.time, maxLogins)

@@ -28,7 +28,8 @@ const (
 	authorContinues
 )
 
-// embeddedAuthor is the author of a command that has neither a caller nor an author trailer.
+// embeddedAuthor is the default author for the history: the application that embeds the member. It is used if a command names neither a
+// caller nor an author.
 var embeddedAuthor = appendAuthor(nil, &kv.Author{Interface: kv.InterfaceEmbedded})
 
 // AppendAuthor adds the author a, which can be nil, to the encoded command cmd. Call it after [AppendCaller].
@@ -49,7 +50,8 @@ func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
 	return appendAuthorTrailer(cmd, a)
 }
 
-// AppendMembersAuthor is like [AppendMembersCaller], but also adds the author a if the cluster records its history in the journal.
+// AppendMembersAuthor adds the caller c to an encoded membership change, like [AppendMembersCaller]. If the history is enabled, it also
+// adds the author of the change.
 func (m *Machine) AppendMembersAuthor(context []byte, c *kv.Caller, a *kv.Author) []byte {
 	flagAt := len(context)
 	context = AppendMembersCaller(context, c)
@@ -122,7 +124,8 @@ func shorten(s string, limit int) string {
 	return s[:end]
 }
 
-// author returns the author trailer without its length, and removes it from d.data.
+// author removes the encoded author from the end of the command in d.data, and returns it. The last two bytes contain its length, and
+// are not returned.
 func (d *decoder) author() []byte {
 	if d.err != nil {
 		return nil

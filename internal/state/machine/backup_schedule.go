@@ -25,8 +25,8 @@ var errScheduleChanged = kv.Errorf(kv.FailedPrecondition, "another request has c
 // BackupSchedule returns the backup schedule that the cluster stores. The caller must not modify its list of encryption recipients.
 func (m *Machine) BackupSchedule() kv.StoredBackupSchedule { return m.config.Load().backups }
 
-// PauseBackups pauses the backup schedule, if there is one. Call it after a change of the state outside of the Raft log, such as a
-// restore, because the original cluster may still write its backups to the same destination.
+// PauseBackups pauses the backup schedule, if there is one. Call it after a restore, or any other state change that bypasses the Raft
+// log. The original cluster may still be running, and writing backups to the same destination.
 func (m *Machine) PauseBackups() {
 	if c := *m.config.Load(); c.backups.Destination != "" {
 		c.backups.Paused = true
@@ -34,9 +34,9 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
-// ExtendBackupRetention extends the retention periods of a restored backup schedule, so that they are at least as long as
-// those in later, a newer schedule of the same cluster. It does not copy the encryption recipients from later, because an
-// attacker may have set them.
+// ExtendBackupRetention updates the backup schedule after a restore. Each retention period is raised to at least its value in the
+// given, newer schedule of the same cluster. The public keys for encryption are not copied from that schedule, because an attacker may
+// have set them.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
 		c.backups.KeepAtLeast(later)
@@ -44,13 +44,13 @@ func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	}
 }
 
-// EncryptedMarker is a suffix for the field Marker of a restored backup schedule. The suffix means that the restored backup was
-// encrypted, but that the schedule does not contain the recipients for whom it was encrypted.
+// EncryptedMarker is a suffix for the Marker field of a backup schedule. It means that the cluster was restored from an encrypted
+// backup, but the schedule has no public keys to encrypt new backups.
 const EncryptedMarker = ".encrypted"
 
-// NoteEncryptedSource records that the state was restored from an encrypted backup. It removes the encryption recipients from the
-// backup schedule, because they may have been replaced since the backup. It also adds [EncryptedMarker] to the schedule, so that the
-// operator must choose new recipients. It does nothing below feature level 4.
+// NoteEncryptedSource records a restore from an encrypted backup. The restored settings may contain outdated public keys for encrypting
+// new backups. The method removes these keys, and sets [EncryptedMarker] so that the operator must choose new ones. It does nothing
+// below feature level 4.
 func (m *Machine) NoteEncryptedSource() {
 	if c := *m.config.Load(); c.settings.Level >= Level4 {
 		c.backups.Recipients = nil

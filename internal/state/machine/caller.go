@@ -67,7 +67,7 @@ func appendCaller(dst []byte, c *kv.Caller) (flag byte, _ []byte) {
 	return flag, binary.LittleEndian.AppendUint16(dst, uint16(len(dst)-start))
 }
 
-// commandCaller is a [kv.Caller] whose user name is not a copy, but uses the memory of the command.
+// commandCaller is a [kv.Caller] that was decoded from a command. To avoid a copy, its name points into the command's bytes.
 type commandCaller struct {
 	name            []byte
 	revision, token uint64

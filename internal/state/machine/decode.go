@@ -28,7 +28,7 @@ type decoder struct {
 	// upload contains the values that were uploaded for this transaction. It is nil if
 	// the upload is missing or incomplete.
 	upload []byte
-	// uploadIncomplete is set if the command refers to bytes that are not in the field upload.
+	// uploadIncomplete is true if the command refers to a large value that is not fully contained in the uploaded data.
 	uploadIncomplete bool
 }
 
@@ -40,7 +40,7 @@ func (d *decoder) fail(err error) {
 	}
 }
 
-// reject records that the command is well formed, but exceeds a limit; see the field rejected.
+// reject stops decoding a well-formed command that exceeds a limit. The command fails with err, but the member keeps running.
 func (d *decoder) reject(err error) {
 	if d.err == nil && d.rejected == nil {
 		d.rejected = err

@@ -50,8 +50,8 @@ func (m *Machine) runRetireKeys(d *decoder) any {
 	return m.headerResult()
 }
 
-// retire adds the given fingerprints to [Machine.RetiredKeys]. If the list exceeds maxRetiredKeys, retire drops the oldest
-// fingerprints instead of returning an error, because the replacement of a key must never fail.
+// retire records the fingerprints of replaced cluster secrets and certificate authorities in [Machine.RetiredKeys]. A key rotation must
+// never fail because this list is full. So above maxRetiredKeys, retire drops the oldest fingerprints.
 func (m *Machine) retire(keys []Fingerprint) {
 	c := *m.config.Load()
 	c.retired = slices.Clone(c.retired)
@@ -65,8 +65,8 @@ func (m *Machine) retire(keys []Fingerprint) {
 	m.setConfig(&c)
 }
 
-// setDeadlines gives a wall-clock deadline to each access token that has a TTL, but no deadline yet. These are the tokens that the
-// current entry has created, or all tokens if the entry has raised the cluster's feature level to 4.
+// setDeadlines gives a wall-clock deadline to each access token that has a TTL but no deadline yet. Normally, this affects only new
+// tokens. When the cluster reaches feature level 4, it also affects the existing ones.
 func (m *Machine) setDeadlines() {
 	if m.ClusterLevel() < Level4 {
 		return
@@ -86,9 +86,9 @@ func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 	}
 }
 
-// EndAccess removes the access that e describes from a restored backup; see [auth.Tables.End]. It also adds the fingerprints
-// in retired to [Machine.RetiredKeys]. It overwrites e.Time with the cluster time of the backup. It may only be called after
-// Restore and before Bootstrap.
+// EndAccess removes expired and revoked credentials and permissions from a restored backup; see [auth.Tables.End]. It replaces e.Time
+// by the backup's cluster time. It also marks the given cryptographic keys as retired; see [Machine.RetiredKeys]. Call it only between
+// Restore and Bootstrap.
 func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	e.Time = m.applied.time
 	next, ended := m.DatedAuthTables().End(e)
@@ -99,14 +99,14 @@ func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	return ended
 }
 
-// DatedAuthTables is like [Machine.AuthTables], but the access tokens with a TTL have wall-clock deadlines even below feature level 4.
-// If the state contains no wall-clock time, these deadlines cannot be computed and are missing.
+// DatedAuthTables is like [Machine.AuthTables], but adds a wall-clock deadline to each access token with a TTL. Below feature level 4,
+// the state does not store these deadlines. Nothing is added if the state contains no wall-clock time.
 func (m *Machine) DatedAuthTables() *auth.Tables {
 	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
 }
 
-// ReplaceAccess replaces the users, roles and tokens by the tables of another state, and ends all logins. at is the cluster
-// time of that state. ReplaceAccess may only be called after Restore and before Bootstrap.
+// ReplaceAccess replaces the users, roles and tokens with those from another state machine, and ends all logins. The second argument is
+// that machine's cluster time, which is needed to convert expiry times. Call it only after Restore and before Bootstrap.
 func (m *Machine) ReplaceAccess(tables *auth.Tables, at kv.Time) {
 	m.access.set(tables.Shifted(m.applied.time-at), auth.NewLoginTokens())
 }

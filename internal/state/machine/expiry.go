@@ -15,9 +15,8 @@ import (
 // then no lease or key would expire.
 const maxExpiredKeyBytes = 512 << 10
 
-// Expired returns the leases and the keys with a TTL that have expired at the cluster time
-// now, earliest first, and at most max of each; see also maxExpiredKeyBytes. more is true if
-// others may have expired, too. Any goroutine may call it.
+// Expired returns the leases and keys that have expired by the given cluster time, earliest first. Each list has at most max elements;
+// maxExpiredKeyBytes also limits the keys. The last result is true if the lists may be incomplete. Any goroutine may call Expired.
 func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []ExpiredKey, more bool) {
 	if m.expirySuspended() {
 		return nil, nil, false
@@ -47,17 +46,19 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota returns only the keys that have a quota if the first key has one, and otherwise only the keys without a quota. The two
-// groups must expire in separate commands, because the keys of one command expire at one revision. The journal would store a mixed revision
-// in the space for keys without a quota, where it would displace the history of those keys.
+// selectByQuota selects the keys for one expiry command. If a quota covers keys[0], it returns only keys with a quota, otherwise only
+// keys without one.
+//
+// The change history has a separate disk budget for each of these two kinds. A mixed command would use the budget of the keys without a
+// quota, and push out their records.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil
 	return slices.DeleteFunc(keys, func(k ExpiredKey) bool { return (quotas.of(k.Key) != nil) != hasQuota })
 }
 
-// addModRevisions sets ModRevision in each element of keys. It removes the keys that
-// were deleted, or that have not expired at the cluster time now.
+// addModRevisions looks up the given keys in the store, and returns them with their ModRevision. It omits keys that no longer exist or
+// have not expired. The parameter now is the current cluster time.
 func (m *Machine) addModRevisions(keys []ExpiredKey, now kv.Time) []ExpiredKey {
 	if len(keys) == 0 {
 		return nil
@@ -114,18 +115,19 @@ func (m *Machine) TimeCommand(term kv.Term, since kv.Time) []byte {
 	return EncodeExpire(nil, term, nil, nil)
 }
 
-// A time command stores the cluster time in the log; see [Machine.TimeCommand]. These constants
-// apply if access tokens are the only things that can expire. The interval between time commands is
-// then 1/64 of the time until the next expiry, but at most one hour. A new leader continues from
-// the last stored time, so a leader change extends the lifetime of a token by at most 1/64.
+// A new leader resumes the cluster time from the last log entry, which delays expiries. So the leader regularly logs the time; see
+// [Machine.TimeCommand].
+//
+// These constants apply if nothing but access tokens can expire. The leader logs the time after 1/64 of the shortest remaining
+// lifetime, and at least hourly. A leader change thus extends a lifetime by at most 1/64.
 const (
 	timeCommandFraction    = 64
 	maxTimeCommandInterval = kv.Time(time.Hour / time.Millisecond)
 )
 
-// timeCommandDue reports whether the leader must now store the cluster time in the log, because an
-// access token will expire (see [Machine.TimeCommand]). The argument last is the cluster time of
-// the last log entry, and the argument now is the current cluster time.
+// timeCommandDue reports whether the leader should write the cluster time to the log now; see [Machine.TimeCommand]. A new leader
+// continues from the last logged time. If that time were old, access tokens would expire late. The arguments are the last logged
+// cluster time and the current one.
 func (a *publishedAccess) timeCommandDue(last, now kv.Time) bool {
 	next := a.tables.NextExpiry()
 	return next != math.MaxInt64 && now-last >= min((next-last)/timeCommandFraction, maxTimeCommandInterval)

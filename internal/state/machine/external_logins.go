@@ -23,8 +23,8 @@ func EncodeTrustChange(dst []byte, c *auth.TrustChange) []byte {
 	return appendBytes(append(dst, byte(kindTrust), 0), c.Append(nil))
 }
 
-// EncodeExternalLogin encodes a command that adds or renews the login of an external identity. The command is valid only if a member
-// proposes it on its own behalf, without a caller trailer.
+// EncodeExternalLogin encodes a command that adds or renews the login of an external identity. Only a member itself may propose it, so
+// do not add a caller with [AppendCaller].
 func EncodeExternalLogin(dst []byte, l *trust.Login) []byte {
 	dst = appendBytes(append(append(dst, byte(kindExternalLogin), 0), l.Token[:]...), l.Name)
 	dst = binary.AppendUvarint(dst, uint64(l.IssuedAt))
@@ -115,8 +115,8 @@ func (m *Machine) WallDeadline(mark uint64) int64 {
 	return m.AuthTables().Deadline(mark)
 }
 
-// TimeAt estimates the cluster time at the given wall-clock time, which is later than the last log entry. It returns 0 below feature
-// level 4, and also if no log entry has contained a wall-clock time yet.
+// TimeAt converts a wall-clock time after the last log entry to an estimated cluster time. It returns 0 below feature level 4, or if no
+// log entry has contained a wall-clock time yet.
 func (m *Machine) TimeAt(wall time.Time) kv.Time {
 	offset := m.wallOffset.Load()
 	if offset == 0 || m.ClusterLevel() < Level4 {

@@ -27,15 +27,15 @@ const (
 // HistoryLevel is the feature level that a cluster needs in order to record its history.
 const HistoryLevel = 2
 
-// History contains the replicated settings of the journal (the record of changes on disk), and the events that affect its existing
-// records, such as purges. It is immutable; a change replaces it.
+// History is the replicated metadata of the journal, which stores past changes on disk. It contains the journal's settings, and lists
+// events such as purges that affect stored records. A History is immutable; each update creates a new one.
 type History struct {
 	kv.HistorySettings
 	// ID changes whenever the recorded history is discarded and starts again. Journal records from histories with
 	// different IDs must not be mixed.
 	ID uint64
-	// Start is the revision, and Started the wall-clock time in milliseconds, at which the journal began to record changes. Started is 0
-	// until a log entry with a wall-clock time has been applied.
+	// Start is the revision at which the recording of changes began. Started is the wall-clock time of that moment, in milliseconds.
+	// Started stays 0 until an applied log entry provides a wall-clock time.
 	Start   kv.Revision
 	Started int64
 	// Purges contains the most recent purges, oldest first. PurgeCount counts all purges, including those that were dropped from this
@@ -43,16 +43,16 @@ type History struct {
 	Purges     []Purge
 	PurgeCount uint64
 	Forgotten  kv.Revision
-	// Losses contains an element for each recovery that has removed members, oldest first.
+	// Losses lists where disaster recoveries may have lost changes, oldest first. Only recoveries that have removed members are listed.
 	Losses []Loss
-	// Quotas records, for each prefix that has had a quota since the history started, the revisions in which the quota existed. The
-	// oldest period comes first.
+	// Quotas lists the revision ranges in which a key prefix had a quota, oldest first. It goes back to the start of the history.
 	Quotas []QuotaPeriod
 }
 
-// Loss records a period whose changes may be lost, because they may have reached only the members that a recovery has since removed. The
-// recovery has raised the cluster's revision from After to Next; the two can be equal. Since and Until are the start and end of the period,
-// as wall-clock times in milliseconds.
+// Loss describes a period whose writes a disaster recovery may have lost, because only the removed members had them.
+//
+// Loss.After is the last revision before the recovery. Loss.Next is the revision that follows the recovery; it can be the same. The
+// period lasts from Loss.Since to Loss.Until, in wall-clock milliseconds.
 type Loss struct {
 	After, Next  kv.Revision
 	Since, Until int64
@@ -61,7 +61,7 @@ type Loss struct {
 // maxLosses is the maximum length of [History.Losses]. If the list grows longer, its two oldest elements are merged into one.
 const maxLosses = 64
 
-// Purge is a request to erase the values of the keys from Key to End from all journal records up to Revision.
+// Purge is a request to erase old values from the journal. It covers the key range [Key, End), and all revisions up to Revision.
 type Purge struct {
 	Key, End []byte
 	Revision kv.Revision
@@ -73,8 +73,10 @@ const (
 	maxPurgeBytes = 1 << 20
 )
 
-// PurgesAfter returns all purges except the oldest count purges. If some of the requested purges were already dropped from h.Purges,
-// complete is false. The caller must then discard the journal records up to the revision h.Forgotten.
+// PurgesAfter returns the purge commands that remain to be executed. The parameter count is the number of purges already executed.
+//
+// h keeps only recent purges. If a remaining one is no longer known, the second result is false. The caller must then discard all
+// journal records up to the revision h.Forgotten.
 func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	if count >= h.PurgeCount {
 		return nil, true
@@ -85,7 +87,7 @@ func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	return h.Purges, false
 }
 
-// Excludes reports whether the journal omits the values of key.
+// Excludes reports whether the key has a prefix in h.Exclude. The journal does not record the values of such keys.
 func (h *History) Excludes(key []byte) bool {
 	for _, prefix := range h.Exclude {
 		if hasPrefix(key, prefix) {
@@ -116,16 +118,15 @@ func (m *Machine) EnableHistory() {
 func (m *Machine) restartHistory() {
 	if h := m.History(); h.Enabled {
 		m.recorder.wall = 0
-		// Discard the samples that map times to revisions, because the state comes from a backup. Otherwise, the samples would map a time
-		// between that backup and its restore to a revision from before that time.
+		// Clear the table that maps times to revisions. It comes from a backup, so it would return outdated revisions for times between
+		// the backup and the restore.
 		m.shared.history = revisionSamples{}
 		m.setHistory(m.newHistory(h.HistorySettings))
 	}
 }
 
-// RecordLoss adds a [Loss] to the history. The loss states that other members may have changed keys between the last applied entry and
-// now, at revisions below next. A recovery calls RecordLoss before it removes those members, and before it calls
-// [Machine.AdvanceRevision].
+// RecordLoss notes in the history that a disaster recovery may have lost writes; see [Loss]. They lie between the last applied entry
+// and the given revision and time. Call it before removing the other members, and before [Machine.AdvanceRevision].
 func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	h := *m.History()
 	if !h.Enabled {
@@ -143,7 +144,8 @@ func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	m.setHistory(&h)
 }
 
-// newHistory returns a [History] with the settings s for an empty journal, which starts recording at the current revision.
+// newHistory returns a new [History] with the settings s. If s enables the history, the recording of changes starts at the current
+// revision.
 func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	if !s.Enabled {
 		return &History{HistorySettings: s}
@@ -156,7 +158,7 @@ func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	}
 }
 
-// firstMarks returns the initial [Mark] of each series, which is the position before the first journal record of that series.
+// firstMarks returns the initial journal position for each class of records ([Series]). All positions are at the revision h.Start.
 func (h *History) firstMarks() (marks Marks) {
 	for i := range marks {
 		marks[i].Revision = h.Start
@@ -296,7 +298,7 @@ func describeHistory(h *History) string {
 	return text
 }
 
-// EncodePurge encodes a command that removes the values of a range of keys from the journals.
+// EncodePurge encodes a command that erases old values from the change history on each member. It affects the key range [key, end).
 func EncodePurge(dst, key, end []byte) []byte {
 	return appendBytes(appendBytes(append(dst, byte(kindPurge), 0), key), end)
 }

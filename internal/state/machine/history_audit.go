@@ -37,7 +37,7 @@ func DecodeAdmin(data []byte) *kv.AdminChange {
 	return &kv.AdminChange{Index: kv.Index(d.uint()), Action: string(d.bytes()), Target: string(d.bytes()), Details: string(d.bytes())}
 }
 
-// DescribeRange describes a range of keys for people, as in prefix "app/".
+// DescribeRange returns a readable text for a key range, such as `prefix "app/"` or `all keys`.
 func DescribeRange(key, end []byte) string {
 	fromFirstKey := len(key) == 0 || kv.FromKey(key)
 	switch {

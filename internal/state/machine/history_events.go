@@ -14,16 +14,16 @@ type Series uint8
 
 // The series.
 const (
-	// Main is the class of journal records for revisions that contain at least one ordinary change of a key, as opposed to the frequent
-	// changes in Busy.
+	// Main is the class of journal records for ordinary key changes. Revisions that change only heartbeats, locks and similar keys
+	// belong to [Busy] instead.
 	Main Series = iota
-	// Busy is the class of journal records for revisions that contain only frequent changes, such as heartbeats and locks. It has its own
-	// share of the journal's space, so that these revisions do not displace the records of Main.
+	// Busy is the class of journal records for revisions with only frequent changes, such as heartbeats and locks. This class has its
+	// own disk budget, so that it cannot displace the records of ordinary changes.
 	Busy
 	// Admin contains the administrative changes.
 	Admin
-	// QuotaMain and QuotaBusy are used instead of Main and Busy for the journal record of a revision that changes only keys in prefixes
-	// with a quota.
+	// QuotaMain and QuotaBusy classify the journal records of revisions that change only keys with a quota. QuotaBusy is for frequent
+	// changes, such as heartbeats, and QuotaMain is for ordinary changes.
 	QuotaMain
 	QuotaBusy
 	SeriesCount
@@ -32,7 +32,7 @@ const (
 // Public returns s as a [kv.Series].
 func (s Series) Public() kv.Series { return 1 << (s % QuotaMain) }
 
-// OfQuotas reports whether s is QuotaMain or QuotaBusy.
+// OfQuotas reports whether s is a class of journal records for keys under a quota: QuotaMain or QuotaBusy.
 func (s Series) OfQuotas() bool { return s >= QuotaMain }
 
 // String returns the name that the files of s have.
@@ -66,7 +66,7 @@ type Event struct {
 	Prev, Mark Mark
 	// Author is the input of [DecodeAuthor].
 	Author []byte
-	// Admin is the encoded administrative change, which [DecodeAdmin] decodes. It is empty unless the field Series has the value [Admin].
+	// Admin is the encoded form of an administrative change, such as a new user; see [DecodeAdmin]. It is empty for all other events.
 	Admin []byte
 }
 
@@ -82,12 +82,12 @@ const (
 const (
 	// maxWall is the last millisecond of the year 9999.
 	maxWall = 253402300799999
-	// ignoredStep is a threshold in milliseconds for a wall clock that goes backwards. If the wall-clock time of an entry is earlier
-	// than the stored time by less than ignoredStep, the stored time stays. A larger jump back is accepted, because otherwise one
-	// clock that was far ahead would freeze the stored time.
+	// If the wall clock jumps back by less than ignoredStep milliseconds, the history keeps its previous timestamp. The history does
+	// follow larger jumps. Otherwise, one wrong timestamp far in the future would freeze its time.
 	ignoredStep = 60_000
-	// busyVersion is a threshold for the version of a key. Above it, each put of the key counts as a heartbeat; see [Busy]. This rule
-	// detects the Lease objects of Kubernetes, which are rewritten all the time, but are not attached to a lease.
+	// busyVersion detects frequently written keys. Once a key's version exceeds it, the history stores the key's puts separately; see
+	// [Busy]. This is needed for Kubernetes Lease objects. They are rewritten constantly, but have no etcd lease by which they could be
+	// recognized.
 	busyVersion = 1000
 )
 
@@ -99,7 +99,8 @@ type recorder struct {
 
 	// enabled is a copy of History.Enabled.
 	enabled bool
-	// user and trailer identify the author of the current command: they are the name of the caller and the encoded author trailer.
+	// These fields describe who sent the command that is being applied. "user" is the caller's name. "trailer" is the encoded
+	// [kv.Author] from the end of the command.
 	user, trailer []byte
 	// shownUser is the caller's name in the form that the journal stores; see [trust.UserName]. The replicated state does not depend on it.
 	shownUser []byte
@@ -108,12 +109,13 @@ type recorder struct {
 
 	// pending contains the journal events that have not been passed to the [Feed] yet.
 	pending Batch
-	// lastAuthor is the encoded author of the last event in the field pending. nextAuthor is the buffer in which addEvent encodes the
+	// lastAuthor is the encoded author of the newest pending journal event. nextAuthor is the buffer in which addEvent encodes the
 	// author of the next event.
 	lastAuthor, nextAuthor []byte
 }
 
-// advanceWall sets the wall-clock time for an entry. If the entry has none, the time advances like the cluster time.
+// advanceWall updates the state machine's wall clock from the timestamp of a log entry. If the entry has no valid timestamp, it adds
+// the elapsed cluster time instead.
 func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 	r := &m.recorder
 	switch {
@@ -135,8 +137,8 @@ func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 	}
 }
 
-// setAuthor resets the recorded author for a new command. If flags contains flagAuthor, it moves the author
-// trailer from d to r.trailer.
+// setAuthor sets the author that the history records for a new command. If flagAuthor is set, it decodes the author from the end of the
+// command.
 func (r *recorder) setAuthor(d *decoder, flags byte) {
 	r.user = nil
 	r.shownUser = nil
@@ -152,8 +154,8 @@ func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0
 
 func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
-// MayBeBusy reports whether the journal may have classified the creation or deletion of the key k as a frequent change; see [Busy]. This is
-// possible for keys with a lease or a TTL, and for Concord's reserved keys.
+// MayBeBusy reports whether the creation or deletion of k may be recorded in [Busy], the part of the history for frequent changes. This
+// applies to keys with a lease or TTL, and to Concord's reserved keys.
 func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
@@ -191,7 +193,7 @@ func (c *changeKinds) add(key []byte, hasQuota, notable bool) {
 	}
 }
 
-// series returns the class of the journal record (see [Series]) for a revision that has made the kinds of changes in c.
+// series returns the class of journal records for a revision. c summarizes the key changes of that revision.
 func (c changeKinds) series() Series {
 	onlyQuotas := c.insideQuota && !c.outsideQuota
 	switch {
@@ -215,8 +217,8 @@ func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	return revision
 }
 
-// addEvent appends a journal event for the current command to the pending batch. The event gets the next record number in the given class
-// of journal records; see [Series].
+// addEvent queues a journal event for the command that is being applied. The journal has several classes of records ([Series]), each
+// with its own sequence numbers. The event gets the next number of the given class.
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))
@@ -245,8 +247,8 @@ func (m *Machine) flushEvents() {
 	}
 }
 
-// resetEvents passes the current history settings and record numbers to the journal, and starts a new batch of events.
-// Call it after a command or a restored snapshot has replaced either of them.
+// resetEvents sends the current history settings and record sequence numbers to the journal, and starts a new batch of events. Call it
+// after a command or a snapshot has replaced these settings or numbers.
 func (m *Machine) resetEvents() {
 	m.recorder.enabled = m.History().Enabled
 	m.feed.add(nil, m.feedPosition())

@@ -9,20 +9,19 @@ import (
 )
 
 const (
-	// A batch is full when its events have batchEventBytes bytes, or when the keys and values that they change
-	// have batchWrittenBytes bytes.
+	// These constants limit one [Batch] of events for the journal. batchEventBytes limits the size of the events themselves.
+	// batchWrittenBytes limits the size of the changed keys and values. A batch is full when it reaches either limit.
 	batchEventBytes   = 256 << 10
 	batchWrittenBytes = 8 << 20
 	// maxFeedBytes limits the total size of the events that wait in a [Feed]. Above this size, the feed drops new events.
 	maxFeedBytes = 12 << 20
-	// maxRetainedBytes limits the memory that a slow journal keeps in use. Before a compaction, each waiting batch opens a
-	// view of the store, which keeps the batch's changes in memory. If these changes exceed maxRetainedBytes in total, the
-	// feed drops the oldest batches.
+	// maxRetainedBytes limits the memory of changes that wait to be written to the journal on disk. Compaction cannot free these
+	// changes. Above the limit, the oldest waiting changes are dropped.
 	maxRetainedBytes = 256 << 20
 )
 
-// FeedPosition is a position between two events of a [Feed]. It contains the history settings, the newest record of each series and
-// the revision at that point.
+// FeedPosition describes the state of the change history between two events of a [Feed]: the history settings, the newest records and
+// the revision.
 type FeedPosition struct {
 	History *History
 	// Last contains the marks of the newest records.
@@ -51,11 +50,11 @@ func (b *Batch) Changes(rev kv.Revision, yield func(c *mvcc.Change)) {
 // Close releases the batch.
 func (b *Batch) Close() { b.view.Close() }
 
-// Feed passes events from the state machine to the journal. The state machine never waits for the journal:
-// if the journal is too slow, the feed drops events. Any goroutine may call its methods.
+// Feed passes change events from the state machine to the journal. If the journal is too slow, events are dropped, so the state machine
+// never waits. It is safe for concurrent use.
 //
-// The events do not contain keys or values. The journal reads these from a view, which the feed opens before
-// the next compaction.
+// Events contain no keys or values; the journal reads these from the store. The Feed keeps them readable even if their revision is
+// compacted.
 type Feed struct {
 	m     *Machine
 	ready chan struct{}
@@ -88,7 +87,7 @@ func (m *Machine) OpenFeed() *Feed {
 	return m.feed
 }
 
-// add copies the events of b into the feed. b can be nil. The argument after is the position of the feed after these events.
+// add appends a copy of the events in b, which can be nil. The second argument is the feed's new position.
 func (f *Feed) add(b *Batch, after FeedPosition) {
 	if f == nil {
 		return
@@ -130,8 +129,8 @@ func (b *Batch) canAppend(next *Batch) bool {
 	return consecutive && !full
 }
 
-// retainChanges opens a view of the store for each batch that waits in the feed, so that the journal can still read the changed keys.
-// Call it before a compaction or a restore makes their revisions unreadable.
+// retainChanges keeps recent changes readable until the journal has recorded them. It opens a read view of the store for each batch of
+// changes that still waits in the [Feed]. Call it before a compaction or a restore discards old revisions.
 func (m *Machine) retainChanges() {
 	m.flushEvents()
 	f := m.feed
@@ -150,8 +149,8 @@ func (m *Machine) retainChanges() {
 	f.Shed(maxRetainedBytes)
 }
 
-// Shed frees memory by dropping the oldest waiting batches. A batch with an open view of the store keeps its changes in memory, even
-// after a compaction. Shed stops when the total size of such changes is at most limit bytes.
+// Shed frees memory by dropping the oldest queued batches of events. A queued batch can keep a read view open, so that compaction
+// cannot free its data. Shed drops batches until this pinned data is within the given limit in bytes.
 func (f *Feed) Shed(limit int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -195,9 +194,10 @@ func (f *Feed) Waiting() (batches int, b Backlog) {
 	return len(f.batches), f.backlog
 }
 
-// Take removes and returns the oldest batch of events, or nil if the feed is empty. The caller must close the batch. Take also returns the
-// position in the feed after this batch. If the feed is now empty, this is its current position, which skips any events that the feed has
-// dropped.
+// Take removes and returns the oldest queued batch of events, or nil. The caller must close the batch.
+//
+// Take also returns the position after the batch. If the queue is now empty, it returns the feed's latest position instead, which skips
+// any dropped events.
 func (f *Feed) Take() (*Batch, FeedPosition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -217,8 +217,8 @@ func (f *Feed) Take() (*Batch, FeedPosition) {
 	return b, b.After
 }
 
-// Disable records when and by whom the history was disabled, which deletes it. This record is not part of the replicated state. The
-// journal stores it as JSON.
+// Disable records who has turned off the change history, and when. Turning it off deletes the history. The journal stores a Disable as
+// JSON, outside of the replicated state.
 type Disable struct {
 	Index    kv.Index    `json:"index"`
 	Revision kv.Revision `json:"revision"`

@@ -11,9 +11,10 @@ import (
 //
 //	history = n (prefix after last)… 2 × (seq revision wall time)
 
-// QuotaPeriod records that a prefix had a quota in the revisions from After+1 to Last. This narrows down which keys a missing journal
-// record of the class [QuotaMain] or [QuotaBusy] can have changed: only reserved keys, and keys in prefixes that had a quota at that
-// revision.
+// QuotaPeriod records that a key prefix had a quota from revision After+1 to revision Last.
+//
+// The history stores changes under a quota separately ([QuotaMain], [QuotaBusy]). If some of these records are lost, the periods show
+// which prefixes can be affected. Concord's reserved keys can be affected too.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision
@@ -22,13 +23,13 @@ type QuotaPeriod struct {
 const (
 	// ongoing is the value of QuotaPeriod.Last while the quota still exists.
 	ongoing kv.Revision = math.MaxInt64
-	// maxQuotaPeriods limits [History.Quotas]. Beyond it, the two oldest periods that have ended are merged into one period
-	// with an empty prefix, which covers all keys.
+	// maxQuotaPeriods limits the length of [History.Quotas], which records when each prefix had a quota. Above the limit, the two
+	// oldest finished periods are merged into one that covers all keys.
 	maxQuotaPeriods = 2 * kv.MaxQuotas
 )
 
-// currentQuotaPeriods returns the initial [History.Quotas] for a new history: one period per existing quota, which
-// starts at the current revision.
+// currentQuotaPeriods returns the initial value of [History.Quotas]. It contains one open-ended period for each existing quota,
+// starting after the current revision.
 func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	for _, prefix := range m.config.Load().quotas.prefixes {
 		all = append(all, QuotaPeriod{Prefix: prefix, After: m.store.Revision(), Last: ongoing})
@@ -36,7 +37,8 @@ func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	return all
 }
 
-// noteQuotaPeriod records that the quota of a prefix starts or ends at the current revision.
+// noteQuotaPeriod records in [History.Quotas] that a key prefix gets a quota at the current revision. If the last argument is true, it
+// records the removal of the quota instead.
 func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 	h := *m.History()
 	if !h.Enabled {

@@ -57,7 +57,7 @@ var kindLevels = [256]uint8{
 	kindExternalLogout: Level4,
 }
 
-// LevelError reports that a program does not support the feature level of the cluster.
+// LevelError reports that a Concord executable is too old for the feature level of the cluster.
 type LevelError struct{ Cluster, Program uint32 }
 
 func (e *LevelError) Error() string {

@@ -24,17 +24,17 @@ type Options struct {
 	// ProgramLevel is the feature level of this program; 0 means the constant
 	// [ProgramLevel]. Tests set the field to simulate another version.
 	ProgramLevel uint32
-	// Prefix is the key prefix whose first write [Machine.PrefixWritten] reports. It can be empty.
+	// Prefix is an optional key prefix. [Machine.PrefixWritten] reports when a key with this prefix is first written.
 	Prefix string
 	// MemoryLimit is the memory limit of the process in bytes; 0 means no limit.
 	MemoryLimit int64
-	// Await blocks until the function that it receives returns true, or until a timeout. The machine uses it to wait for open views to
-	// release memory. Await is required if MemoryLimit is set.
+	// Await blocks until the given condition is true, or until a timeout. The state machine uses it to wait until readers have released
+	// memory. It is required if MemoryLimit is set.
 	Await func(func() bool)
 }
 
-// limitPerLoader is the part of the memory limit that is required per goroutine of Restore. The number of these goroutines is limited
-// because each of them leaves up to 4 MiB of its memory unused.
+// limitPerLoader limits the parallelism of Restore to one goroutine per 128 MiB of the memory limit. The reason is that each goroutine
+// wastes up to 4 MiB.
 const limitPerLoader = 128 << 20
 
 func (o *Options) loadGoroutines() int {
@@ -89,8 +89,8 @@ type Machine struct {
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
-	// unwrittenPrefix has the value of Options.Prefix as long as no command has put a key with that
-	// prefix.
+	// unwrittenPrefix is the key prefix whose first write [Machine.PrefixWritten] signals. It starts as Options.Prefix, and is cleared
+	// by that write.
 	unwrittenPrefix string
 
 	// storeMu guards store and storeReplaced, because Restore replaces them. The
@@ -201,9 +201,11 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	m.publish()
 }
 
-// AdvanceRevision sets the current revision to rev and compacts all earlier revisions; see [mvcc.Store.AdvanceRevision]. It may only be
-// called after Restore, and the journal must be able to account for the skipped revisions: either Bootstrap must follow, which restarts the
-// journal, or [Machine.RecordLoss] must have been called.
+// AdvanceRevision jumps to the revision rev and compacts all earlier ones; see [mvcc.Store.AdvanceRevision]. Call it only after
+// Restore.
+//
+// The jump leaves a gap in the journal, the change history on disk. The caller must either record this gap first, with
+// [Machine.RecordLoss], or restart the journal afterwards, with [Machine.Bootstrap].
 func (m *Machine) AdvanceRevision(rev kv.Revision) {
 	m.retainChanges()
 	m.store.AdvanceRevision(rev)
@@ -254,8 +256,8 @@ func (m *Machine) prefetch(commands [][]byte) {
 	}
 }
 
-// putKey returns the key of an encoded put command, or nil for other commands. It decodes only a key length of one byte, so it also returns
-// nil for keys of 128 bytes or more.
+// putKey returns the key of an encoded put command, or nil for other commands. It also returns nil for keys of 128 bytes or more, whose
+// encoded length needs more than one byte.
 func putKey(command []byte) []byte {
 	const header = 4 // kind, flags, op bits and key length
 	if len(command) < header {

@@ -17,8 +17,8 @@ type MemberOp uint8
 const (
 	// AddMember adds a member with a new ID.
 	AddMember MemberOp = iota + 1
-	// PromoteMember makes a learner a voter. It uses the field Member.ID. To promote a learner that an operator has demoted, the
-	// change must also set Member.Demoted. Otherwise, a delayed promotion by the autopilot could undo the operator's demotion.
+	// PromoteMember makes the learner Member.ID a voter. A learner that an operator has demoted is promoted only if the request also
+	// sets Member.Demoted. A delayed request from the autopilot thus cannot undo the demotion.
 	PromoteMember
 	// RemoveMember removes a member. It uses only the field Member.ID. A new member can
 	// never have the ID of a removed one.
@@ -66,8 +66,8 @@ func EncodeMembers(dst []byte, changes ...MemberChange) []byte {
 	return dst
 }
 
-// EncodeUpdateMember encodes an [UpdateMember] per member as one ordinary command instead of a Raft
-// configuration change.
+// EncodeUpdateMember encodes one command that updates all given members; see [UpdateMember]. The command is a normal log entry, not a
+// Raft configuration change.
 func EncodeUpdateMember(dst []byte, members ...kv.Member) []byte {
 	changes := make([]MemberChange, len(members))
 	for i, m := range members {
@@ -76,7 +76,8 @@ func EncodeUpdateMember(dst []byte, members ...kv.Member) []byte {
 	return EncodeMembers(append(dst, byte(kindMembers), 0), changes...)
 }
 
-// EncodePlaceMember encodes a [PlaceMember] as an ordinary command.
+// EncodePlaceMember encodes a command that sets a member's zone and whether it may vote; see [PlaceMember]. The command is a normal log
+// entry, not a Raft configuration change.
 func EncodePlaceMember(dst []byte, id kv.MemberID, zone string, neverVote bool) []byte {
 	dst = append(dst, byte(kindMembers), 0)
 	return EncodeMembers(dst, MemberChange{Op: PlaceMember, Member: kv.Member{ID: id, Zone: zone, NeverVote: neverVote}})

@@ -16,14 +16,15 @@ const (
 	// RemovedForUnknownCause means that the member was removed while the cluster's feature level was below [Level3],
 	// so no cause was recorded.
 	RemovedForUnknownCause
-	// RemovedPermanently is the result of [RemoveMember].
+	// RemovedPermanently means that the member was removed with [RemoveMember].
 	RemovedPermanently
 	// RemovedWhileAbsent means that the member was removed by [RemoveAbsentMember], because it was unreachable. If that member comes back
 	// online, it joins the cluster again.
 	RemovedWhileAbsent
 )
 
-// memberLog records the last promotion and the causes of all removals since the cluster has reached [Level3]. It is immutable.
+// memberLog records which member was promoted last, and why members were removed. It covers only changes at feature level 3 or higher.
+// It is immutable.
 type memberLog struct {
 	lastPromoted      kv.MemberID
 	permanent, absent []kv.MemberID // removed by RemoveMember, and by RemoveAbsentMember

@@ -13,11 +13,10 @@ import (
 type prefixTable[T any] struct {
 	prefixes []string // sorted
 	rules    []*T
-	// filter is a Bloom filter that avoids the search for most keys without a rule. For each prefix, one bit is set.
-	// The hash of the first bytes of the prefix selects this bit.
+	// filter is a Bloom filter that quickly rules out most keys that match no prefix. Each prefix sets one bit, chosen by a hash of its
+	// first bytes.
 	filter *[1024]uint64
-	// shortest is the length of the shortest prefix in the table. The Bloom filter in the field filter hashes only this many bytes of a
-	// key.
+	// shortest is the length in bytes of the shortest prefix in the table. The Bloom filter hashes only key[:shortest].
 	shortest int
 }
 
@@ -86,8 +85,8 @@ func (t *prefixTable[T]) with(prefix string, rule *T) prefixTable[T] {
 	return newPrefixTable(prefixes, rules)
 }
 
-// admit returns an error if prefix is invalid, if it overlaps another prefix, or if the table already has limit other rules.
-// noun is the word for a rule in error messages.
+// admit checks whether a rule can be stored for the prefix. It returns an error if the prefix is invalid or overlaps another one, or if
+// the number of rules would exceed the limit. Error messages call the rule by the given noun, such as "quota".
 func (t *prefixTable[T]) admit(prefix, noun string, limit int) error {
 	if prefix == "" || len(prefix) > kv.MaxRulePrefix || !utf8.ValidString(prefix) {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of a %s must be 1 to %d bytes of UTF-8", noun, kv.MaxRulePrefix)

@@ -22,7 +22,8 @@ type quota struct {
 	prefix            string
 	maxBytes, maxKeys int64
 	initial           growth // the use when the quota was set
-	// Written by the goroutine that applies entries, read by any goroutine.
+	// These counters are the current usage of the quota. Only the goroutine that applies entries writes them; any goroutine may read
+	// them.
 	bytes, keys, idleBytes atomic.Int64
 }
 

@@ -21,8 +21,8 @@ func weightOf(r *mvcc.Record) weight {
 	return weight{size: int64(len(r.Key) + len(r.Value)), lease: r.Lease}
 }
 
-// maxIdleBytes limits the total size of the lock keys that idle queue workers hold in one prefix. These keys do not count against the
-// quota of the prefix. Otherwise, idle workers could fill the quota, and no client could add the jobs for which they wait.
+// maxIdleBytes limits the total size of the keys of idle queue workers, per prefix. An idle worker has a lock key while it waits for a
+// job. These keys are exempt from the prefix's quota. Otherwise they could fill the quota, and nobody could add a job.
 const maxIdleBytes = 128 << 10
 
 // isIdleWorker reports whether key is a lock key of an idle queue worker. The idle workers of a queue wait for a common lock, and each
@@ -70,13 +70,13 @@ type Allowance uint8
 const (
 	// WithinQuota is the allowance of ordinary writes.
 	WithinQuota Allowance = iota
-	// StoresReason is the allowance for a queue worker that stores why a job has failed. The usage may grow to twice the quota's
-	// limit. If the usage already exceeded the limit when the quota was set, it may grow to twice that initial usage. If the reason
-	// does not fit even then, the worker omits it.
+	// StoresReason lets a queue worker store the error text of a failed job, even if this exceeds a quota. The limit is twice the
+	// quota. If the usage was already above the quota when the quota was set, the limit is twice that usage. Beyond the limit, the text
+	// is not stored.
 	StoresReason
-	// WorksOnJob is the quota allowance for all writes of a queue worker except those of [StoresReason]. It is like StoresReason, but with
-	// the factor 3 instead of 2. The reason is that a worker claims a job with an extra key, and for a delayed job this key can be as large
-	// as the job. WorksOnJob also permits claimKeys keys and claimBytes bytes more, for the keys that claim running jobs.
+	// WorksOnJob lets a queue worker exceed a quota while it processes jobs. It is like [StoresReason], but allows three times the
+	// quota. The worker needs this room to lock a delayed job, because the lock key can be as large as the job. The locks of running
+	// jobs get extra room; see claimKeys and claimBytes.
 	WorksOnJob
 	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
 	// results of health checks.
@@ -85,8 +85,8 @@ const (
 
 const claimKeys, claimBytes = 1000, 1 << 20
 
-// admit returns an error if the growth g would raise the number of keys or bytes in the prefix above what the quota
-// permits with the allowance a.
+// admit returns an error if adding the keys and bytes in g would exceed the quota. The [Allowance] says how far this transaction may go
+// over the limit.
 func (q *quota) admit(g growth, a Allowance) error {
 	if g.idleBytes > 0 && q.idleBytes.Load()+g.idleBytes > maxIdleBytes {
 		return kv.Errorf(kv.ResourceExhausted, "%w: the locks named \"waiting\" in the prefix %q may use %d bytes",
@@ -104,8 +104,8 @@ func (q *quota) admit(g growth, a Allowance) error {
 	return nil
 }
 
-// quotaUse contains the numbers that decide whether a transaction exceeds one of the two limits of a quota: the limit on keys or the limit
-// on bytes.
+// quotaUse describes how a transaction affects one limit of a quota. That is either the limit on the number of keys or the limit on
+// bytes.
 type quotaUse struct {
 	unit    string
 	used    int64 // before the transaction
@@ -115,7 +115,7 @@ type quotaUse struct {
 	claims  int64 // claimKeys or claimBytes
 }
 
-// exceeds reports whether the transaction increases the usage of the quota to more than the allowance a permits.
+// exceeds reports whether the transaction would exceed the quota. Some writes may go above the quota; the [Allowance] says how far.
 func (u *quotaUse) exceeds(a Allowance) bool {
 	if u.limit <= 0 || u.added <= 0 {
 		return false
@@ -133,9 +133,8 @@ func (u *quotaUse) exceeds(a Allowance) bool {
 	return u.used+u.added > max(u.limit, allowed)
 }
 
-// CheckUpload returns an error if t puts a value that can never fit into the quota of its key. Without this early check, a large value
-// would occupy memory on all members until all its pieces have arrived. A transaction with comparisons is not checked, because its puts may
-// not run.
+// CheckUpload returns an error if t puts a value that can never fit into its key's quota. Call it before a large value is replicated in
+// pieces, which would occupy memory on all members in vain. It skips transactions with comparisons, because their puts may not run.
 func (m *Machine) CheckUpload(t *kv.Txn) error {
 	if len(t.Compare) > 0 {
 		return nil

@@ -22,15 +22,15 @@ func (m *Machine) notePut(key []byte) {
 	}
 }
 
-// revisionRange contains the revisions from the field first to the field last, including both.
+// revisionRange is the inclusive range of revisions [first, last].
 type revisionRange struct{ first, last kv.Revision }
 
 // maxExpiries is the number of recent expire commands that [Machine.IsExpiry] always remembers. It
 // can remember up to twice as many.
 const maxExpiries = 1024
 
-// noteExpiry remembers, for [Machine.IsExpiry], the revisions that a command has created by deleting expired leases and keys. The argument
-// is the revision before the command. The caller holds m.mu.
+// noteExpiry records that the revisions in the range (before, current] come from the expiry of leases or keys. [Machine.IsExpiry] uses
+// this record. The caller holds m.mu.
 func (m *Machine) noteExpiry(before kv.Revision) {
 	last := m.store.Revision()
 	if last == before {

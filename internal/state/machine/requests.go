@@ -8,14 +8,14 @@ import (
 
 // Limits on the results that members retain for repeated requests.
 const (
-	// windowSlots is the maximum number of retained results per client: those with the
-	// highest sequence numbers.
+	// windowSlots is the maximum number of request results that are kept per client, to answer retries. The results with the highest
+	// sequence numbers are kept.
 	windowSlots = 64
 	// resultLifetime is how long results are retained, in milliseconds of cluster time.
 	resultLifetime = 5 * 60_000
-	// maxRequestClients limits the number of clients with a request ID. A new client
-	// replaces the one that was inactive for the longest time, but not a client that
-	// was active within resultLifetime. A client without results uses about 200 bytes.
+	// maxRequestClients limits the number of clients whose request IDs are remembered. At the limit, a new client evicts the least
+	// recently active one. A client that was active within resultLifetime is never evicted. Each client uses about 200 bytes, plus its
+	// stored results.
 	maxRequestClients = 100_000
 	// maxTotalResultBytes is the maximum size of all retained results. Above it, the
 	// results of the clients that were inactive for the longest time are discarded, and
@@ -26,8 +26,8 @@ const (
 	maxResultBytes = 64 << 10
 	// slotBytes is the size of the type slot in bytes.
 	slotBytes = 64
-	// maxSmallResultBytes is the maximum size of a result that is stored in the
-	// slot itself. The result of a put has 16 to 25 bytes.
+	// maxSmallResultBytes is the maximum size of a saved request result that is stored inline, in the slot struct. The result of a put
+	// has 16 to 25 bytes.
 	maxSmallResultBytes = 31
 	// maxExpiredPerEntry limits the time to apply one log entry. Each log entry discards the
 	// expired results of at most this many clients.
@@ -56,8 +56,8 @@ type requestResults struct {
 	recorded          uint64
 	epoch             uint64 // incremented by each copy
 	buf               []byte // for encoding
-	// maxBytes is maxTotalResultBytes, and maxClients is maxRequestClients. Only tests use other
-	// values.
+	// maxBytes and maxClients limit the stored request results. They are fields only so that tests can override maxTotalResultBytes and
+	// maxRequestClients.
 	maxBytes   int64
 	maxClients int
 }
@@ -69,9 +69,9 @@ type ringLinks struct{ older, newer int32 }
 // window contains the results of one client's recent requests, to answer repeated requests.
 type window struct {
 	id [16]byte
-	// Requests with a sequence number <= floor are rejected, because their results may have been
-	// discarded. A request above floor is new if the field slots has no result for it. The field
-	// highest is the highest sequence number of an applied request.
+	// These fields are sequence numbers of requests. A request with a number <= floor is rejected, because its result may have been
+	// discarded. Any other request is a retry if its result is stored, and is new otherwise. "highest" is the largest number applied so
+	// far.
 	floor, highest uint64
 	lastUpdate     kv.Time // when the last result was recorded
 	updateNumber   uint64  // requestResults.recorded at that time
@@ -146,8 +146,8 @@ func (r *requestResults) clientNumber(id *[16]byte) int32 {
 func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, error) {
 	c := r.clientNumber(&id.Client)
 	if c == 0 {
-		// A new client must not replace a client that may still retry a request. Otherwise, the retry would look like a new request,
-		// and would run a second time.
+		// If the table is full, a new client evicts the least recently active one. Refuse this while that client may still retry a
+		// request. With its results evicted, the retry would run a second time.
 		oldest := r.ring[0].newer
 		full := r.clientCount() >= r.maxClients
 		if full && now-r.windows[oldest].lastUpdate < resultLifetime {
@@ -172,7 +172,7 @@ func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, erro
 	return decodeResult(s.data())
 }
 
-// highest returns the highest sequence number that the client of id has used, or 0.
+// highest returns the highest request sequence number that id.Client has used, or 0 for an unknown client.
 func (r *requestResults) highest(id kv.RequestID) uint64 {
 	if c := r.clientNumber(&id.Client); c != 0 {
 		return r.windows[c].highest

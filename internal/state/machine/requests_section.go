@@ -41,8 +41,8 @@ func (w *window) write(s *sectionWriter) {
 	}
 }
 
-// read restores the request results of all clients from a snapshot. r must be empty. read allocates
-// at most r.maxBytes plus the size of the snapshot data.
+// read loads the saved request results from a snapshot into r, which must be empty. Its memory use is at most r.maxBytes plus the size
+// of the snapshot data.
 func (r *requestResults) read(s *sectionReader) {
 	s.repeat(uint64(r.maxClients), func() {
 		w := &window{}
@@ -53,8 +53,8 @@ func (r *requestResults) read(s *sectionReader) {
 	})
 }
 
-// appendRestored adds a client from a snapshot as the most recently active client. It returns false
-// if the client is a duplicate or out of order, or if all results together exceed r.maxBytes.
+// appendRestored adds the saved request results of one client while a snapshot is loaded. The least recently active client must come
+// first. It returns false for a wrong order, a duplicate client, or a total size above r.maxBytes.
 func (r *requestResults) appendRestored(w *window) bool {
 	newest := r.windows[r.ring[0].older]
 	_, duplicate := r.byID[w.id]

@@ -77,9 +77,8 @@ func (m *Machine) SnapshotMembers(r io.Reader) ([]kv.Member, error) {
 	return c.config.members, nil
 }
 
-// LimitRestore makes later calls of Restore fail if the loaded keys exceed Options.MemoryLimit by more than an eighth.
-// This margin admits a state that only just fitted into the limit on the member that wrote the snapshot. Do not call
-// LimitRestore while Restore runs.
+// LimitRestore makes later calls of Restore fail if the keys need more than 9/8 of Options.MemoryLimit. The extra eighth lets this
+// member load a snapshot from a member that was close to the limit. Do not call LimitRestore while Restore runs.
 func (m *Machine) LimitRestore() { m.maxLoad = m.options.MemoryLimit + m.options.MemoryLimit/8 }
 
 // dropKeys frees the memory of all keys. Goroutines that want to read keys then block until resume is called.
@@ -169,8 +168,8 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 	return c, nil
 }
 
-// hasSection reports whether the next section of the snapshot is the one with this tag. For the sections up to tagBackups, the answer
-// follows from the format version. The later sections are optional, so hasSection compares the next byte with the tag.
+// hasSection reports whether the snapshot continues with the section that has the given tag. The format version determines which
+// sections up to tagBackups exist. Later sections are optional, so hasSection peeks at the next byte.
 func (s *sectionReader) hasSection(tag byte) bool {
 	switch {
 	case tag == tagAuth:

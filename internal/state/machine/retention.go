@@ -29,16 +29,15 @@ func (x revisionSample) isRecent(now kv.Time, written int64) bool {
 	return written-x.written < sampleBytes && now-x.time < sampleTime
 }
 
-// revisionSamples maps times and written bytes to revisions, so that the leader can compact history
-// by age and by size. It is replicated, so that each leader has the same samples. If there are too
-// many samples, it removes every second sample in the older half.
+// revisionSamples lets the leader find the revision at which to compact, by age or by size. Each sample has a revision, its time, and
+// the bytes written until then. The list is replicated, so a new leader has the same samples. When it gets too long, every second
+// sample in its older half is dropped.
 type revisionSamples struct {
 	list []revisionSample
 }
 
-// add stores a new sample if the revision has changed. To keep the samples far apart, the new sample replaces the newest one while the
-// second-newest sample is still recent; see [revisionSample.isRecent]. Otherwise, add appends the new sample. Because add never drops the
-// new sample, the last revision before an idle period always has a sample.
+// add stores a sample of the current revision and time, if the revision has changed. When samples come too fast, the new one replaces
+// the previous one; see [revisionSample.isRecent]. Dropping the new one instead could lose the last revision before an idle period.
 func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	n := len(s.list)
 	if n > 0 && rev == s.list[n-1].revision {
@@ -70,9 +69,8 @@ func (s *revisionSamples) at(t kv.Time) (rev kv.Revision) {
 	return rev
 }
 
-// within returns the oldest sampled revision such that the size of all later writes is at most the
-// argument bytes. If there is no such revision, it returns the current revision. It returns 0 if
-// the whole sampled history is within this limit.
+// within returns the revision at which to compact, so that the remaining history fits into the given number of bytes. It picks the
+// oldest such revision in s.list, or else the current revision. It returns 0 if the history already fits.
 func (s *revisionSamples) within(bytes, written int64, current kv.Revision) kv.Revision {
 	if len(s.list) == 0 || written-s.list[0].written <= bytes {
 		return 0
@@ -101,15 +99,16 @@ func (m *Machine) Retention() (age time.Duration, bytes int64) {
 	return s.Retention, max(s.HistoryBytes, live)
 }
 
-// RevisionAt returns the newest sampled revision that existed at time t, or 0 if there is none.
+// RevisionAt estimates the revision at time t from samples of past revisions. It returns the newest sample that is not after t, or 0 if
+// there is none.
 func (m *Machine) RevisionAt(t kv.Time) kv.Revision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.shared.history.at(t)
 }
 
-// RevisionWithin returns the oldest sampled revision such that all later writes together have at
-// most the given size. It returns 0 if the whole history is within this size.
+// RevisionWithin returns the revision at which to compact, so that at most the given number of bytes of history remain. The result is
+// approximate, because sizes are recorded only for some revisions. It is 0 if the history is small enough already.
 func (m *Machine) RevisionWithin(bytes int64) kv.Revision {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -13,9 +13,8 @@ type memoryCheck struct {
 	awaited   kv.Revision // the last compacted revision for which the machine has waited until old views are closed
 }
 
-// makeRoom frees the memory of compacted versions before the commands are applied, if the member is close to its memory limit. The
-// leader can refuse writes until it has freed enough memory, but a member that catches up cannot refuse entries. Without makeRoom,
-// that member would apply entries faster than Maintain frees memory.
+// makeRoom frees compacted versions before the commands are applied, if memory is nearly full. A member that catches up needs this,
+// because it applies entries faster than [Machine.Maintain] normally frees memory. Unlike the leader, it cannot refuse writes.
 func (m *Machine) makeRoom(commands [][]byte) {
 	for _, command := range commands {
 		m.room.unchecked += len(command)

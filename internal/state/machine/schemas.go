@@ -21,7 +21,8 @@ import (
 type Schema struct {
 	kv.Schema
 	revision uint64 // the value of [Schemas.Revision] after this schema was set
-	// since is the revision of the key space at which the prefix got its first schema, or 0 if that was before feature level 4.
+	// The field "since" is the store revision at which this key prefix first got a schema. It is 0 if that happened below feature level
+	// 4.
 	since uint64
 
 	// These fields cache the result of [Schema.Compiled]. They are not part of the replicated state.
@@ -110,8 +111,8 @@ func (m *Machine) runSchema(d *decoder) any {
 	return m.headerResult()
 }
 
-// with returns a copy of s in which the schema in change is set. If change has an empty document, the schema of its
-// prefix is removed instead.
+// with returns a copy of s in which the given schema is added or replaced. If change.Document is empty, it removes the schema for
+// change.Prefix instead.
 func (s *Schemas) with(change *kv.Schema, now kv.Revision) (*Schemas, error) {
 	var rule *Schema
 	if change.Document != "" {

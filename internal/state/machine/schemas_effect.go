@@ -17,17 +17,22 @@ import (
 // copies the table of schemas.
 const maxSchemaChanges = 100
 
-// Effect describes which schemas a transaction changes, and which keys it writes in prefixes with a strict schema. The member that proposes
-// the transaction computes the effect from its current state, and validates it. The state machine later computes the effect again, and
-// accepts that member's [Verdict] only if both effects have the same Basis.
+// Effect describes which schemas a transaction changes, and which keys it writes under strict schemas.
+//
+// The proposing member computes and validates the Effect, and sends its [Verdict] along. The state may change before the transaction is
+// applied. The state machine therefore computes the Effect again, and accepts the Verdict only if the hash Effect.Basis is the same.
 type Effect struct {
 	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets or removes.
 	Schemas *Schemas
 	Changes []kv.Schema
-	// Strict contains each strict schema that the transaction sets, or in whose prefix the transaction writes a key.
+	// Strict lists the affected schemas that have the option [kv.Schema.Strict]. A schema is affected if the transaction sets it, or
+	// writes a key under its prefix.
 	Strict []*Schema
-	// Basis is a hash of the state on which the effect depends: the revision of the schemas, the results of the transaction's
-	// comparisons, and the version of the keys in each prefix of Strict. It is 0 if Changes and Strict are empty.
+	// Basis is a hash of the state on which the transaction's schema validation depends. A different hash means that the validation is
+	// outdated.
+	//
+	// The hash covers the revision of the schemas, the results of the transaction's comparisons, and the version of the keys under each
+	// schema in Effect.Strict. It is 0 if Effect.Changes and Effect.Strict are empty.
 	Basis  uint64
 	writes []*kv.Op
 }
@@ -37,7 +42,7 @@ func (e *Effect) SetsValue(key string) bool {
 	return slices.ContainsFunc(e.writes, func(op *kv.Op) bool { return setsValue(op) && string(op.Key) == key })
 }
 
-// strictFor appends the strict schema of each prefix in which op can change a key.
+// strictFor appends the strict schemas ([kv.Schema.Strict]) that apply to op. A schema applies if op can change a key under its prefix.
 func (s *Schemas) strictFor(all []*Schema, op *kv.Op) []*Schema {
 	if one := s.table.of(op.Key); one != nil && one.Strict {
 		all = append(all, one)
@@ -65,8 +70,9 @@ func (s *Schemas) Concern(op *kv.Op) bool {
 }
 
 // CheckSchemaOwner returns nil if the caller may change the schema of a prefix. The caller needs the right [kv.ManageCluster], or a
-// write permission specifically for schema keys. A permission for all keys is not enough, because such a permission did not allow
-// changes of schemas before feature level 4.
+// write permission specifically for schema keys.
+//
+// A permission for all keys is not enough. It did not cover schemas before feature level 4, and must not gain that power.
 func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 	err := caller.CheckRight(kv.ManageCluster)
 	if err == nil {
@@ -81,8 +87,8 @@ func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 		err, kv.ClusterRole, schemakey.Prefix+prefix)
 }
 
-// managesSchema reports whether t only changes one schema, and the caller is an administrator. Such a caller needs no
-// permission for the key of the schema.
+// managesSchema reports whether the caller is an administrator, and t does nothing but change one schema. In that case, the caller
+// needs no permission for the key in which the schema is stored.
 func (m *Machine) managesSchema(caller *auth.Subject, t *kv.Txn) bool {
 	singleOp := len(t.Success) == 1 && len(t.Compare)+len(t.Failure) == 0
 	if !singleOp || !schemakey.Changes(&t.Success[0]) {
@@ -136,7 +142,7 @@ func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	return version
 }
 
-// change records in e the change of a schema that op makes. op is a put or a deletion of the key that stores the schema.
+// change adds one schema change to e. Each schema is stored in a key, and op must be a put or a deletion of such a key.
 func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) error {
 	s, err := schemakey.Parse(op)
 	if err != nil {
@@ -152,9 +158,8 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// Protect old schemas from an undo, which is a transaction with comparisons that returns keys to an older revision. A schema from
-	// before feature level 4 is older than the key that now stores it. An undo can therefore delete this key although the schema already
-	// existed at the older revision. The schema must not be removed in that case.
+	// Do not let an undo remove a schema by accident. Each schema is stored in a key, but a schema from before feature level 4 is older
+	// than its key. Undoing the creation of that key must not remove the schema. Any transaction with comparisons may be such an undo.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0
@@ -179,8 +184,8 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	return nil
 }
 
-// After returns the keys and values that prefix will contain after the transaction that e describes, as one put per key, sorted by
-// key. It stops early as soon as its result exceeds the size limits for a prefix with a strict schema.
+// After predicts the keys and values under prefix after a transaction with the effect e. It returns one put per key, sorted by key. A
+// strict schema limits the amount of data under its prefix. The method stops early once the result exceeds these limits.
 func (v View) After(e *Effect, prefix string) []kv.Op {
 	keys := map[string]kv.Op{}
 	gone := map[string]bool{}

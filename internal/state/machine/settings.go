@@ -15,13 +15,14 @@ type Settings struct {
 	LeaderReads bool
 	// Retention is how long history is retained. Default: 10 minutes.
 	Retention time.Duration
-	// HistoryBytes limits the size of the retained history, in bytes. The effective limit is the
-	// greater of HistoryBytes and the total size of the current keys. Default: 256 MiB.
+	// HistoryBytes limits the size of the retained old revisions, in bytes. If the current keys are larger than that, their total size
+	// is the limit instead. Default: 256 MiB.
 	HistoryBytes int64
 	// Autopilot lets the leader promote, replace and remove members automatically. Default: true.
 	Autopilot bool
-	// Voters is the odd number of voters that the autopilot tries to reach. Default: 3,
-	// or 5 if the cluster was bootstrapped with 5 or more members; see [Machine.VoterTarget].
+	// Voters is the odd number of voters that the autopilot tries to reach. The default depends on the cluster's initial size: 3 for up
+	// to 4 members, otherwise 5. From feature level 3 on, larger clusters get more, such as 7 for 7 or 8 members; see
+	// [Machine.VoterTarget].
 	Voters int
 	// DeadAfter is how long a member must be unreachable before the autopilot
 	// replaces it. Default: 5 minutes.
@@ -186,8 +187,8 @@ func (m *Machine) runSettings(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	// The cluster's feature level never decreases. It also never exceeds the level that any member supports, because that
-	// member would have to stop.
+	// The cluster's feature level never decreases. It can rise only to a level that all members support, because any other member would
+	// have to stop.
 	c.settings.Level = max(level, min(c.settings.Level, c.membership.lowestLevel()))
 	if c.settings.Level > m.options.ProgramLevel {
 		panic(&LevelError{Cluster: c.settings.Level, Program: m.options.ProgramLevel})
@@ -234,8 +235,8 @@ func (m *Machine) VoterTarget() int {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
 	case c.initialSize >= 7 && c.settings.Level >= Level3:
-		// Derive the target number of voters from the number of members at bootstrap. From feature level 3 on, the autopilot demotes the
-		// voters above the target, so a lower target would remove voters that the operator has chosen.
+		// Keep the number of voters that the operator chose when creating this large cluster. At feature level 3 and above, the
+		// autopilot demotes all voters beyond the returned number.
 		return (c.initialSize - 1) | 1 // the largest odd number up to initialSize
 	case c.initialSize >= 5:
 		return 5

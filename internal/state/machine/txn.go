@@ -32,12 +32,12 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		// This request ID has a fingerprint of the request in place of a sequence number; see package requestid. Its client ID is used for
-		// only this one request and its retries.
+		// In this kind of request ID, Seq is a hash of the request; see package requestid. Each request has its own client ID, and its
+		// retries have the same hash. A different hash means that the client ID was reused for another request, which is an error.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
-			// The first attempt of this request ran before feature level 4, so its result is stored under the sequence number 1
-			// instead of the fingerprint. Use that number, so that the retry finds the result and does not run again.
+			// The first attempt of this request ran before feature level 4, and saved its result under the sequence number 1. Use the
+			// same number, so that this retry finds the result and does not run again.
 			t.ID.Seq = 1
 		case used != 0 && used != t.ID.Seq:
 			return requestid.ErrReused

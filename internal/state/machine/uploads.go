@@ -11,12 +11,12 @@ import (
 // proposed as separate commands. Then a transaction refers to the uploaded bytes.
 
 const (
-	// PieceBytes is the maximum size of each piece of an upload. Writing 1 MiB to the log does not
-	// delay heartbeats.
+	// PieceBytes is the maximum size of the pieces into which a large value is split for the Raft log. A piece is small enough that
+	// writing it does not delay heartbeats.
 	PieceBytes = 1 << 20
-	// DirectBytes is the maximum size of a transaction that is sent without an upload. It equals
-	// etcd's default request limit. Smaller transactions avoid an upload, because an upload needs
-	// additional log entries and one more copy of the value.
+	// DirectBytes is the maximum size of a transaction that is proposed as a single command. It equals etcd's default request limit.
+	// For a larger transaction, the values are first uploaded in pieces. That costs additional log entries, and one more copy of each
+	// value.
 	DirectBytes = 1536 << 10
 	// MaxUploadBytes is the maximum total size of all uploads, and therefore of a single value.
 	MaxUploadBytes = 512 << 20
@@ -30,8 +30,8 @@ const (
 // EncodeDiscard encodes a command that removes an upload and does nothing else.
 func EncodeDiscard(dst []byte, id UploadID) []byte { return EncodeUploadTxn(dst, &kv.Txn{}, id, 1) }
 
-// ErrUploadIncomplete is the result of a transaction whose upload lacks data. Uploads
-// expire after a minute without a new piece.
+// ErrUploadIncomplete means that a transaction refers to a large value whose pieces were not all uploaded. An upload expires after a
+// minute without a new piece.
 var ErrUploadIncomplete = &kv.Error{
 	Code:    kv.Unavailable,
 	Message: "the upload of a large value is incomplete or has timed out; nothing was done, try again",
@@ -40,14 +40,15 @@ var ErrUploadIncomplete = &kv.Error{
 // UploadID identifies an upload. The member that receives the request chooses it at random.
 type UploadID [16]byte
 
-// Piece is the position of a part of an upload. Total is the size of the complete upload in bytes.
+// Piece says where one chunk belongs in a large upload. Offset is the start of the chunk, and Total is the size of the whole upload,
+// both in bytes.
 type Piece struct {
 	Upload        UploadID
 	Offset, Total int64
 }
 
-// EncodePiece encodes a command that adds data to an upload. Pieces can have any order
-// and be repeated, but must not overlap.
+// EncodePiece encodes a command that carries one piece of an upload. An upload sends large values in several log entries. Pieces may
+// arrive in any order and more than once, but different pieces must not overlap.
 func EncodePiece(dst []byte, p Piece, data []byte) []byte {
 	dst = append(append(dst, byte(kindUploadPiece), 0), p.Upload[:]...)
 	dst = binary.AppendUvarint(dst, uint64(p.Offset))
@@ -55,10 +56,10 @@ func EncodePiece(dst []byte, p Piece, data []byte) []byte {
 	return append(dst, data...)
 }
 
-// EncodeUploadTxn encodes t as a command that does not contain the large values of t, but refers to
-// them in an upload. A value is large if it has at least minBytes bytes. The upload must contain
-// these values in the order in which [UploadedValues] returns them. The result of the command is
-// the result of t. The command removes the upload, even if t fails.
+// EncodeUploadTxn encodes the transaction t without its values of minBytes bytes or more. These values must be sent separately, in the
+// upload with the given ID, and in the order of [UploadedValues].
+//
+// Applying the command returns the result of t. It also removes the upload, even if t fails.
 func EncodeUploadTxn(dst []byte, t *kv.Txn, id UploadID, minBytes int) []byte {
 	dst = appendRequestID(append(dst, byte(kindUploadTxn), 0), len(dst)+1, t.ID)
 	dst = append(dst, id[:]...)
@@ -82,8 +83,8 @@ func UploadedValues(t *kv.Txn, minBytes int) [][]byte {
 	return values
 }
 
-// uploadedValues is used while a transaction is encoded. Each value with at least minBytes bytes is
-// encoded as its position in an upload. The field offset is the position of the next such value.
+// uploadedValues helps to encode a transaction whose large values are uploaded separately. A value of at least minBytes is replaced by
+// its offset in the upload. The struct tracks the offset of the next such value.
 type uploadedValues struct {
 	minBytes int
 	offset   int

@@ -28,27 +28,29 @@ const (
 // Verdict is the result of validating a transaction against the schemas. Only the member that proposes the transaction validates it.
 // All members accept this result, so that their states stay equal even if their validators differ.
 type Verdict struct {
-	// Schemas is the [Schemas.Revision] of the schemas against which the proposing member has validated the writes, or 0
-	// if it has validated nothing.
+	// Schemas says which version of the schemas was used to validate the writes; see [Schemas.Revision]. It is 0 if nothing was
+	// validated.
 	Schemas uint64
-	// Invalid contains the positions of the writes that violate their schema, in the order of [EachWrite].
+	// Invalid identifies the transaction's writes that violate their schema. Each element is an index into the sequence of writes that
+	// [EachWrite] visits.
 	Invalid []uint64
 	// Override accepts all writes, even those that violate a schema. The caller needs the right [kv.ManageCluster], and the audit
 	// log records the override.
 	Override  bool
 	Allowance Allowance
-	// Basis is a hash of the state against which the proposing member has validated the transaction; see [Effect.Basis].
+	// Basis is a hash of the data that the proposing member used for its schema check. The hash is computed again when the transaction
+	// is applied. If it differs, the result of the check is outdated and is not accepted; see [Effect.Basis].
 	Basis uint64
-	// Rejected is true if the proposing member has found that the [Effect] of the transaction is invalid.
+	// Rejected is true if the transaction as a whole has failed the schema check on the proposing member; see [Effect].
 	Rejected bool
 }
 
-// ErrSchemasChanged is the result of a write whose [Verdict] is outdated. After the proposing member computed the verdict, the schema
-// has changed, or a key in the same prefix has changed and the schema is strict. The member must validate the write again.
+// ErrSchemasChanged means that a write must be validated again, because its validation result ([Verdict]) is outdated. This happens if
+// the schema changes before the write is applied. With a strict schema, a change of any key under its prefix has the same effect.
 var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
 
-// InvalidWrite is the error for a transaction that would execute a write that violates a schema. The integer is the index of this
-// write in [Verdict.Invalid]. If the transaction fails because of [Verdict.Rejected], the integer is the length of that list.
+// InvalidWrite is the error for a transaction that violates a schema. Its value is the index of the offending write in
+// [Verdict.Invalid]. The value len(Verdict.Invalid) means that the transaction was rejected as a whole; see [Verdict.Rejected].
 type InvalidWrite int
 
 func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
@@ -71,8 +73,8 @@ func EachWrite(t *kv.Txn, f func(*kv.Op)) {
 	}
 }
 
-// Append appends v to the encoded transaction cmd. Call it before trailers such as the caller are appended. If v is the zero value, Append
-// adds nothing.
+// Append adds the schema validation result v to the encoded transaction cmd. It adds nothing if v is the zero value. Call it before
+// appending other trailers, such as the client's identity.
 func (v *Verdict) Append(cmd []byte) []byte {
 	if v.Schemas == 0 && v.Allowance == WithinQuota {
 		return cmd
@@ -111,7 +113,8 @@ func (d *decoder) verdict(flags byte) (v Verdict) {
 	return v
 }
 
-// invalidWrites maps each write of t that violates a schema, according to v.Invalid, to its [InvalidWrite] error.
+// invalidWrites returns an [InvalidWrite] error for each write in t that violates a schema. v.Invalid lists the positions of these
+// writes.
 func (v *Verdict) invalidWrites(t *kv.Txn) map[*kv.Op]error {
 	if len(v.Invalid) == 0 {
 		return nil
@@ -126,13 +129,14 @@ func (v *Verdict) invalidWrites(t *kv.Txn) map[*kv.Op]error {
 	return invalid
 }
 
-// hasRule reports whether key has a quota or a schema.
+// hasRule reports whether a quota or a schema applies to the key, or whether the key itself stores a schema.
 func (c *config) hasRule(key []byte) bool {
 	return c.quotas.of(key) != nil || c.schemas.table.of(key) != nil || schemakey.Is(key)
 }
 
-// checkSchemas returns an error if the [Verdict] of the current command is outdated, or rejects a write that t will execute.
-// Otherwise, it returns the writes that bypass their schema because of [Verdict.Override].
+// checkSchemas enforces the schemas for t. The proposing member has already validated t, and sent the result as a [Verdict].
+// checkSchemas fails if that result is outdated, or if t would execute an invalid write. It returns the writes that [Verdict.Override]
+// exempts from their schema.
 func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []*kv.Op, _ error) {
 	switch {
 	case e.Basis != m.verdict.Basis:

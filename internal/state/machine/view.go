@@ -11,9 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// View is an immutable view of the keys and their history. It is created in constant
-// time, does not block other goroutines, and must be closed once. It reads leases from
-// the current state, which can be newer.
+// View is an immutable view of the keys and their history. Opening it takes constant time, and it blocks no other goroutine. It must be
+// closed exactly once. Leases are not frozen: a View always returns their current state.
 type View struct {
 	m      *Machine
 	keys   mvcc.View

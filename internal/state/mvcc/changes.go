@@ -28,9 +28,8 @@ func (v View) Changes(from, to kv.Revision, w *kv.WatchRequest, limit ChangeLimi
 	})
 }
 
-// ChangeLimit filters changes before they are copied. The argument bytes is the size of the keys
-// and values in the event. If the result skip is true, the change is omitted. If skip is true and
-// the result more is false, the iteration ends.
+// ChangeLimit decides whether a key change is included in a result. Its arguments are the change's revision and the size of its keys
+// and values. Return skip=true to omit the change. Also return more=false to omit all later changes.
 type ChangeLimit func(rev kv.Revision, bytes int) (skip, more bool)
 
 func (v View) checkLimit(limit ChangeLimit, k keyRecord, c version, prev bool) (skip, more bool) {
@@ -98,8 +97,8 @@ func matchesFilter(w *kv.WatchRequest, c version) bool {
 	return !w.NoPut
 }
 
-// keyChanges implements the method changes for a single key. It follows the key's
-// versions from the newest to the oldest.
+// keyChanges is [View.changes] for a watch of a single key. It yields the key's matching versions in the revisions [from, to], oldest
+// first.
 func (v View) keyChanges(from, to kv.Revision, w *kv.WatchRequest, yield func(ref, keyRecord, version) bool) {
 	s := v.store
 	r := s.hash.find(s.hash.sum(w.Key), w.Key)
@@ -145,9 +144,8 @@ func (v View) event(k keyRecord, c version, prev bool) (ev kv.Event) {
 	return ev
 }
 
-// previous returns the version that the key had one revision before version c was written. ok is
-// false if the key did not exist in that revision. ok is also false if that revision is compacted,
-// because some members may already have freed the version.
+// previous returns the key's version at the revision just before the change c. ok is false if the key did not exist then, or if that
+// revision is compacted. Compacted versions are never returned, because other members may already have freed them.
 func (v View) previous(c version) (p version, ok bool) {
 	if c.mod() <= v.compacted {
 		return p, false

@@ -7,38 +7,35 @@ import (
 )
 
 const (
-	// To move a record to another page, compaction follows the list of the key's versions.
-	// maxChainWalk is the maximum number of versions that it follows. If the key has more versions,
-	// the record is not moved until compaction has removed some of them.
+	// maxChainWalk limits the cost of moving a record to another page. To move a version, compaction walks through the key's newer
+	// versions. To move a key, it walks through all of them. If there are more than maxChainWalk, the record is not moved for now.
 	maxChainWalk = 128
-	// Compaction cannot free a page if it cannot move one of the page's records. It tries again
-	// after stuckRevisions more revisions have been compacted.
+	// stuckRevisions applies if a memory page cannot be freed, because one of its records cannot be moved. The store tries again after
+	// it has compacted this many further revisions.
 	stuckRevisions = 1024
-	// Dead records are records that are no longer needed. Compaction frees their memory by moving
-	// the live records out of the pages with the highest share of dead records. It does so when the
-	// size of the dead records exceeds both minDeadBytes and 1/deadShare of all key and version
-	// pages. Memory use is therefore at most 1/(1-1/7) = 1.17 times the live data, and few records
-	// are moved under a steady load.
+	// deadShare and minDeadBytes say when compaction defragments memory, by moving records out of the emptiest pages. Obsolete records
+	// must exceed both minDeadBytes and 1/deadShare of the memory for keys and versions. With 1/7, the memory overhead is at most 17%,
+	// and a steady load moves few records.
 	deadShare    = 7
 	minDeadBytes = 2 * pageSize
-	// tightDeadShare replaces deadShare if the store uses more than Options.TightBytes, so that compaction frees dead records earlier.
-	// Otherwise, their memory could keep a member that is at its memory limit from accepting writes.
+	// tightDeadShare replaces deadShare when the memory use exceeds Options.TightBytes. Compaction then starts earlier: as soon as
+	// obsolete records fill 1/40 of the memory pages. Otherwise these records could keep a member at its memory limit, and block
+	// writes.
 	tightDeadShare = 40
 )
 
 // compaction records the progress of freeing compacted history. Only the writer uses it.
 type compaction struct {
-	// The revision of a compaction moves through three fields, in which 0 means none. SetCompacted
-	// stores it in the field queued. It then waits in the field pending until no view can read
-	// older revisions. Finally it moves to the field target, and removeHistory frees the history
-	// before it.
+	// Compaction has three stages. Each has a field with the revision to compact, or 0.
+	//
+	// "queued" is the revision that SetCompacted has requested. "pending" waits until no open view can read older revisions. "target"
+	// is in progress: removeHistory frees the history before it.
 	queued, pending kv.Revision
 	pendingEpoch    uint64
 	target          kv.Revision
 
-	// The fields next and nextVersion are the position at which removeHistory continues: a
-	// revision, and an index in the versions of this revision. withTombstones is true if
-	// removeHistory also frees the tombstones of this revision.
+	// These fields let removeHistory resume its work. They hold the next revision to free, the next key version within that revision,
+	// and whether to free its tombstones too.
 	next           kv.Revision
 	nextVersion    int
 	withTombstones bool
@@ -47,15 +44,13 @@ type compaction struct {
 	// dead is the total size in bytes of the records that are no longer needed, in key pages and
 	// version pages. It does not include pages that are already waiting to be freed.
 	dead int64
-	// The field evacuating is the slot of the page whose live records are being moved to other
-	// pages; 0 means none. The field offset is the position of the next record to move. The field
-	// stuck is true if a record could not be moved.
+	// Compaction frees a memory page by moving its live records to other pages. "evacuating" is the slot number of that page, or 0 for
+	// none. "offset" is the position of the next record to move. "stuck" is true if a record could not be moved.
 	evacuating uint32
 	offset     uint32
 	stuck      bool
-	// If compaction finds no page with enough dead records, it stops searching for such pages. It
-	// searches again when the field dead reaches retryAtDead, or the field next reaches
-	// retryAtRevision.
+	// If compaction finds no memory page to free, it stops searching for a while. It searches again once there are retryAtDead bytes of
+	// garbage, or compaction has reached retryAtRevision.
 	retryAtDead     int64
 	retryAtRevision kv.Revision
 }
@@ -76,8 +71,8 @@ func (s *Store) SetCompacted(rev kv.Revision) {
 // Only the writer may call it.
 func (s *Store) AwaitsViews() bool { return s.compact.pending != 0 || s.retired.pages > 0 }
 
-// advanceTarget sets compaction.target to the next compacted revision, so that removeHistory can
-// free more history. It does so only if no open view can read older revisions.
+// advanceTarget allows removeHistory to free more compacted revisions, by raising s.compact.target. It does so only when no open read
+// view can still access these revisions.
 func (s *Store) advanceTarget() {
 	c := &s.compact
 	for range 2 {
@@ -89,8 +84,8 @@ func (s *Store) advanceTarget() {
 			c.queued = 0
 			c.pendingEpoch = s.epochs.current.Load()
 		}
-		// Views that were opened in epoch c.pendingEpoch can still read revisions below c.pending.
-		// All these views are closed when the epoch has advanced twice.
+		// Free the revisions below c.pending only when no open view can read them. This is epoch-based reclamation: all views from
+		// c.pendingEpoch or earlier are closed once the epoch has advanced twice.
 		for s.epochs.current.Load() < c.pendingEpoch+2 {
 			if !s.epochs.advance() {
 				return
@@ -101,9 +96,8 @@ func (s *Store) advanceTarget() {
 	}
 }
 
-// CompactStep removes compacted history, moves live records out of pages that contain few of them,
-// and frees memory. budget is the approximate number of processed records. more is true if there is
-// more work. Memory that an open view needs is freed by a call after the view was closed.
+// CompactStep does one step of freeing compacted history and defragmenting memory. A step processes about "budget" records. The result
+// is true if work remains. Memory that an open [View] uses is freed by a later step, after the View is closed.
 func (s *Store) CompactStep(budget int) (more bool) {
 	if s.tx.open {
 		panic("mvcc: CompactStep during a transaction")
@@ -122,10 +116,9 @@ func (s *Store) CompactStep(budget int) (more bool) {
 	return moreToCompact || moreBefore || moreAfter
 }
 
-// removeHistory frees the history before the revision compaction.target. It frees the versions that
-// were replaced in or before this revision, and the tombstones that were written before it. All
-// versions and tombstones written in this revision remain, because watchers can still read them as
-// events.
+// removeHistory frees the versions that a compaction at revision R = compaction.target makes unreadable. These are the versions
+// replaced at or before R, and the tombstones from before R. Everything written at R itself stays, because a watch can still start at
+// R.
 func (s *Store) removeHistory(budget *int) (more bool) {
 	c := &s.compact
 	var buf [1]uint64
@@ -170,12 +163,15 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	return false
 }
 
-// removeSuperseded frees the key version that precedes the version r. The argument final is true if r itself is older than the compacted
-// revision. If final is true and r is the tombstone of a key that is still deleted, r and the key are freed too.
+// removeSuperseded frees the predecessor of the key version r.
+//
+// Pass final=true if r is older than the compacted revision. A tombstone r without a newer version is then freed too, together with its
+// key.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 {
-		// If a transaction at the compacted revision wrote the key twice, watchers can still read both versions as events.
+		// Keep the previous version if both versions were written at exactly the compacted revision. A watch can still start at that
+		// revision, and needs both events.
 		stillReadable := !final && s.version(p).mod() == v.mod()
 		if !stillReadable {
 			v.setPrev(0)
@@ -348,9 +344,10 @@ func (s *Store) moveVersion(r ref, v version, size int64) bool {
 	return true
 }
 
-// moveKey copies a key record or a separator to another page and updates all references to it. It
-// returns false if the key has more than maxChainWalk versions. Readers can continue to use the old
-// record: it still refers to the version that was the newest before the move.
+// moveKey moves the record of a key, or of a B-tree separator, to another memory page. It updates all references to the record. It
+// returns false if the key has more than maxChainWalk versions.
+//
+// Running reads may keep using the old copy. That copy still points to the key's newest version at the time of the move.
 func (s *Store) moveKey(r ref, k keyRecord) bool {
 	if k.words[1]&keySeparator != 0 {
 		to, _ := writeKey(&s.keys, k.bytes(), 0, keySeparator)

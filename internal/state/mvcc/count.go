@@ -15,8 +15,8 @@ import (
 // deletes keys. A reader that finds the same even keyCount before and after its search has a correct number. Source:
 // Lameter, "Effective synchronization on Linux/NUMA systems", 2005 (sequence locks).
 
-// beginCount makes Store.keyCount odd, which tells readers that the numbers of keys are changing.
-// Call it before a transaction creates or deletes a key.
+// beginCount tells concurrent readers that the key counts are about to change. As in a seqlock, an odd value of Store.keyCount means
+// "update in progress". Call it before a transaction creates or deletes a key.
 func (t *Tx) beginCount() {
 	if !t.counting {
 		t.counting = true
@@ -24,8 +24,8 @@ func (t *Tx) beginCount() {
 	}
 }
 
-// endCount makes Store.keyCount even, which tells readers that the numbers of keys are consistent
-// again. Call it after the transaction has become visible.
+// endCount tells readers that the key counts are consistent again. It does so by making the sequence number Store.keyCount even, as in
+// a seqlock. Call it after the transaction has become visible.
 func (t *Tx) endCount() {
 	if t.counting {
 		t.counting = false
@@ -93,9 +93,8 @@ const (
 	// countAttempts is how often Store.count tries to get a consistent result while concurrent
 	// transactions create or delete keys.
 	countAttempts = 64
-	// Store.count computes the number of keys at a recent revision by correcting the current
-	// number. maxCountCorrection is the maximum age of such a revision, in revisions. For older
-	// revisions, Store.count calls countOld.
+	// To count keys at a past revision, Store.count starts from the current count and takes back the later changes. It does so for at
+	// most maxCountCorrection revisions. For older revisions, it calls countOld.
 	maxCountCorrection = 1024
 )
 
@@ -131,8 +130,8 @@ type oldCount struct {
 	n        int64
 }
 
-// contains reports whether the cached count c can be reused for the range [key, end) at revision rev. This requires that c has the
-// same revision and range end, and that its range contains key. c can be nil.
+// contains reports whether the cached key count c helps to count the range [key, end) at revision rev. The revision and the range end
+// must be the same as in c. The start key must be inside the range of c. c can be nil.
 func (c *oldCount) contains(key, end []byte, rev kv.Revision) bool {
 	if c == nil || c.rev != rev {
 		return false
@@ -140,17 +139,15 @@ func (c *oldCount) contains(key, end []byte, rev kv.Revision) bool {
 	return bytes.Equal(c.end, end) && kv.InRange(key, c.key, end)
 }
 
-// oldCounts caches recent results of countOld. The array index is a hash of the end of the range
-// and the revision.
+// oldCounts caches the number of keys in ranges at past revisions; see [Store.countOld]. The array is indexed by a hash of (range end,
+// revision).
 type oldCounts [64]atomic.Pointer[oldCount]
 
 // maxOldCountBytes is the maximum of len(key)+len(end) for a range that countOld caches.
 const maxOldCountBytes = 4 << 10
 
-// countOld counts the keys of a range at an old revision, and caches the count. The cache helps
-// paginated reads, in which all pages have the same range end and revision. For each page after the
-// first, countOld counts only the keys of the previous page and subtracts them from the cached
-// count.
+// countOld counts the keys of a range at an old revision. It caches the count for paginated reads, in which only the start key changes.
+// The count for the next page is then the cached count minus the keys of the previous page.
 func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	visit := func(key, end []byte) (n int64) {
 		s.scan(key, end, rev, func(found []keyVersion) bool {

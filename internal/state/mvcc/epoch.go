@@ -49,8 +49,8 @@ func newEpochs() *epochs {
 // pin registers a reader in the current epoch, so that the memory that it reads is not freed; see the type epochs. ok is false after Close.
 func (e *epochs) pin() (p pin, ok bool) {
 	var here byte
-	// Use the address of a local variable to select a stripe of counters. The stacks of two
-	// goroutines are at least 2 KiB apart, so they usually use different stripes.
+	// Spread concurrent readers over several sets of counters (stripes), by hashing a stack address. Goroutine stacks are at least 2
+	// KiB apart, so two goroutines usually get different stripes.
 	h := uintptr(unsafe.Pointer(&here)) >> 11
 	s := uint32(h*0x9E3779B1>>8) & uint32(len(e.stripes)-1)
 	for {

@@ -170,8 +170,8 @@ func (h *hashIndex) insertConcurrently(t table, sum uint64, r ref) {
 	}
 }
 
-// replace changes a key's entry in the hash table. The argument from is the key's old record, and the argument to is its new record, or 0
-// to remove the key. During a resize, replace changes both the current and the old table.
+// replace makes a key's entry in the hash table point to a new record. The arguments are the key's hash, its old record and its new
+// record. A new record of 0 removes the key. During a resize, both the old and the new table are updated.
 func (h *hashIndex) replace(sum uint64, from, to ref) {
 	both := h.tables.Load()
 	entry := sum<<tagShift | uint64(to)
@@ -230,7 +230,8 @@ func (h *hashIndex) migrate(n uint64) {
 	}
 }
 
-// shrink migrates to a smaller table if most slots are unused.
+// shrink does one step of moving the keys to a smaller hash table, if most slots are unused. It returns true if more steps may be
+// needed.
 func (h *hashIndex) shrink() (more bool) {
 	both := h.tables.Load()
 	if both.old.slots != 0 {

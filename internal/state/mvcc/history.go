@@ -50,8 +50,7 @@ func (v View) History(to kv.Revision, yield func(sub int64, ev kv.Event) bool) e
 	return nil
 }
 
-// baseVersions yields the version that each key had at the compacted revision, if this version was
-// written before that revision.
+// baseVersions yields the key versions that are older than the compacted revision, but were still current at that revision.
 func (v View) baseVersions(yield func(sub int64, ev kv.Event) bool) bool {
 	if v.compacted == 0 {
 		return true

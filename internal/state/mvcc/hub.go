@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxTakenRevisions is the maximum number of revisions that a watcher records between
-// two calls of TakeRevisions.
+// maxTakenRevisions is how many revisions with changes a watcher can remember until the next TakeRevisions call. If there are more,
+// that call reports that its list is incomplete.
 const maxTakenRevisions = 16
 
 // Hub is the registry of watchers. It finds watchers of single keys in a map and
@@ -38,9 +38,8 @@ type Watcher struct {
 	// Guarded by hub.mu.
 	node       *intervalNode // nil for a single key
 	next, prev *Watcher      // watchers of the same range or the same hash
-	// The fields first, between and last together list the revisions that changed the watched range
-	// since the last call of TakeRevisions. The list is incomplete if the field count exceeds
-	// maxTakenRevisions.
+	// These fields list the revisions at which a watched key has changed since the last call of TakeRevisions. If there are more than
+	// maxTakenRevisions, the list is incomplete.
 	first, last kv.Revision
 	between     []kv.Revision
 	count       int // number of these revisions
@@ -136,9 +135,8 @@ func (w *Watcher) Close() {
 	}
 }
 
-// TakeRevisions appends to dst, in ascending order, the revisions that changed the watched range
-// since the last call. If there were too many, it appends only the first and the last revision and
-// returns all == false. The watcher must then read every revision between these two.
+// TakeRevisions appends to dst the revisions in which a watched key has changed since the last call, oldest first. If there are too
+// many, it appends only the first and the last one, and returns false. The caller must then read every revision between these two.
 func (w *Watcher) TakeRevisions(dst []kv.Revision) (revs []kv.Revision, all bool) {
 	w.hub.mu.Lock()
 	defer w.hub.mu.Unlock()

@@ -10,9 +10,8 @@ import (
 // entryIsList is set in each entry of a revisionIndex that refers to a list of versions.
 const entryIsList = 1 << 63
 
-// revisionIndex maps each retained revision to its versions. It is a paged array with
-// one entry per revision, oldest first. An entry is a reference to the only version of
-// the revision or to a list record. It is 0 if the revision has no versions in memory.
+// revisionIndex finds the key versions that a revision has written. It is a paged array with one entry per retained revision, oldest
+// first. An entry points to a single version, or to a list if there are several. It is 0 if none is in memory.
 type revisionIndex struct {
 	mem       *arena
 	directory atomic.Pointer[indexPages]

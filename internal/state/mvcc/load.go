@@ -45,8 +45,8 @@ type loader struct {
 	builder treeBuilder
 	totals  loadTotals
 	subs    []subChange
-	// The versions of the last key of a chunk can continue in the next chunk. The field oldest is
-	// the oldest version of this key that has been loaded so far.
+	// The versions of one key can span several chunks of the snapshot. This field refers to the current key's oldest version so far, so
+	// that the next chunk can continue from there.
 	oldest ref
 }
 
@@ -310,9 +310,8 @@ func (l *loader) addChunk(job *loadChunk) error {
 	return nil
 }
 
-// addContinued handles a chunk that starts with more versions of the previous chunk's last key. It
-// appends these older versions to the versions of that key. The argument is the newest of the
-// appended versions.
+// addContinued loads a key whose versions span two snapshot chunks. The previous chunk had the newer versions; addContinued appends the
+// older ones from the current chunk. The argument is the newest of the versions to append.
 func (l *loader) addContinued(newest ref) error {
 	s := l.s
 	if l.oldest == 0 {
@@ -329,8 +328,8 @@ func (l *loader) addContinued(newest ref) error {
 	return nil
 }
 
-// finish completes the tree and the revision index, and makes the loaded state visible to readers.
-// For each revision that has several changes, it writes a record that lists them.
+// finish ends the loading of a snapshot: it completes the key tree and the revision index, and makes the state visible to readers. A
+// revision with several changes is indexed through a list of these changes.
 func (l *loader) finish() error {
 	s := l.s
 	slices.SortFunc(l.subs, func(a, b subChange) int {

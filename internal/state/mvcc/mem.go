@@ -10,8 +10,8 @@ const (
 	// pageSize is the unit in which memory is allocated from the system and returned to
 	// it. It is the size of a huge page on x86-64, and on arm64 with 4 KiB pages.
 	pageSize = 1 << pageShift
-	// A ref has 40 bits: 22 bits for the page slot and 18 bits for the offset in units of
-	// 8 bytes. A page therefore has 2 MiB.
+	// pageShift gives a page the size 2 MiB. This follows from the 40-bit address of a record (see [ref]). 22 bits select the page, and
+	// 18 bits are the offset in units of 8 bytes.
 	pageShift = 21
 	unitShift = 3
 	offBits   = pageShift - unitShift
@@ -23,22 +23,23 @@ const (
 	// Smaller records share pages. With this limit, at most an eighth of a shared page remains
 	// unused.
 	largeRecord = 256 << 10
-	// A store requests huge pages only if it has more than hugePageThreshold pages, because a small
-	// store uses less memory without them. It requests them only for pages that are already full,
-	// and the kernel converts these pages in the background. Requesting a huge page for a new,
-	// empty page would block the writer for milliseconds.
+	// hugePageThreshold is the store size, in pages, above which the store uses the kernel's huge pages. In a smaller store, they would
+	// waste memory.
+	//
+	// A page becomes a huge page only after it is full; the kernel converts it in the background. Requesting an empty huge page would
+	// block the writer for milliseconds.
 	hugePageThreshold = 16
 	// The store keeps some freed pages mapped for reuse, to avoid page faults under a steady load.
 	// It keeps at most minSparePages + (number of mapped pages / spareShare) of them.
 	minSparePages = 2
 	spareShare    = 32
-	// populateBytes is the amount of memory that the function populate prepares with one system
-	// call. This call takes a third less time than the page faults that it avoids.
+	// populateBytes is the amount of memory that is pre-faulted with one system call; see [populate]. Pre-faulting takes a third less
+	// time than one page fault per page.
 	populateBytes = 64 << 10
 )
 
-// ref is a reference to a record or tree node: the slot of its page, and its offset in units
-// of 8 bytes. Slot 0 is never used, so 0 means no reference.
+// ref is a compact pointer to a record or tree node. It consists of the number of a memory page, and the offset in that page in units
+// of 8 bytes. Page number 0 is never used, so the ref 0 means nil.
 type ref uint64
 
 func (r ref) slot() uint32 { return uint32(r >> offBits) }
@@ -56,7 +57,7 @@ const (
 	pageKinds
 )
 
-// pageInfo describes one page slot. Only the writer uses it.
+// pageInfo contains the allocation state of one memory page. Only the goroutine that writes to the store uses it.
 type pageInfo struct {
 	kind pageKind
 	// The field open is true while new records are allocated from the page. The field evacuating is
@@ -81,8 +82,8 @@ const pageInfoSize = int64(unsafe.Sizeof(pageInfo{}))
 type arena struct {
 	table unsafe.Pointer // addresses of the pages, maxSlots entries
 
-	// infos is an array with a pageInfo per slot. Its address never changes, so each goroutine
-	// of Store.Load can access the entries of its own pages without a lock.
+	// infos points to an array with one pageInfo per entry of the page table. The array never moves. The goroutines of Store.Load
+	// therefore need no lock, as long as each uses only its own pages.
 	infos unsafe.Pointer
 
 	mu    sync.Mutex // needed because Load allocates from several goroutines
@@ -245,7 +246,7 @@ func (b *bumpAllocator) alloc(n int64) (ref, unsafe.Pointer) {
 	return r, p
 }
 
-// closePage stops allocation from the current page, so that compaction can move its records.
+// closePage ends allocation from the current page. Afterwards, compaction may move the records out of this page.
 func (b *bumpAllocator) closePage() {
 	if b.openSlot == 0 {
 		return

@@ -17,9 +17,10 @@ func tryMapMemory(n int64) (unsafe.Pointer, error) {
 	return p, nil
 }
 
-// mapAligned maps n bytes at an address that is divisible by n. n must be a power of two. An
-// ordinary mapping usually has such an address already, because the kernel places it directly below
-// the previous aligned mapping.
+// mapAligned maps n bytes at an address that is divisible by n. n must be a power of two.
+//
+// It tries a plain mmap first. The result is usually aligned, because the kernel places it directly below the previous, aligned
+// mapping.
 func mapAligned(n int64) unsafe.Pointer {
 	p := mapMemory(n)
 	if int64(uintptr(p))%n == 0 {

@@ -45,8 +45,8 @@ func (s *Store) Prefetch(keys [][]byte) {
 	s.hash.prefetched = sum
 }
 
-// findByTag returns the first key record whose slot has the same hash bits (tag) as sum, or 0. It
-// does not compare keys, so the record can belong to another key.
+// findByTag guesses the key record for the given hash, or returns 0. It compares only the 24 hash bits that each slot stores (the tag).
+// The record can therefore belong to another key.
 func (h *hashIndex) findByTag(t table, sum, first uint64) ref {
 	tag := sum & (1<<24 - 1)
 	for i, x := t.firstSlot(uint32(sum>>32)), first; x != 0; x = atomic.LoadUint64(t.slot(i)) {

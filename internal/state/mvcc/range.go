@@ -69,8 +69,8 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	return result, err
 }
 
-// countsFromTree reports whether the read r can take its number of keys from [Store.count], and thus avoid a scan of its whole range.
-// This is possible if r only counts keys, or if the scan can stop at r.Limit.
+// countsFromTree reports whether [Store.count] should count the keys for the read r. This avoids a scan of the whole range if r needs
+// only the count, or only the first r.Limit keys.
 func countsFromTree(r *kv.Range) bool {
 	if len(r.End) == 0 {
 		return false
@@ -92,8 +92,8 @@ type selection struct {
 	scanned int64
 }
 
-// find appends the keys of the result to buffer. It stops as soon as the number of keys exceeds the argument most. If countAll
-// is true, it scans the whole range even after r.Limit is reached.
+// find appends the keys that the request r selects to buffer. It stops early if their number exceeds the last argument. If countAll is
+// true, it keeps scanning after r.Limit is reached, to count all keys in the range.
 func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVersion, most int) selection {
 	out := selection{keys: buffer}
 	filtered := isFiltered(r)
@@ -139,8 +139,8 @@ func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	found.more = true
 }
 
-// findMany is like [Store.find], but has no limit on the number of keys. It first lists the keys, and then reserves the memory for the
-// result. The list can be large and is not covered by a reservation, so the lock s.longList lets only one read at a time build such a list.
+// findMany is like [Store.find], but for any number of keys. It can reserve memory for the result only after it has built a list of the
+// keys. That list can itself be large, so the lock s.longList allows only one call at a time.
 func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
 	s.longList.Lock()
 	defer s.longList.Unlock()

@@ -133,9 +133,8 @@ type nodeAllocator struct {
 	searchAbove int    // number of free nodes from which on to search for sparse pages
 }
 
-// hasSparsePages reports whether free tree nodes occupy more than one page and more than a quarter
-// of the memory for nodes. After a call of postponeSearch, it returns false until there are more
-// free nodes.
+// hasSparsePages reports whether unused tree nodes waste enough memory to justify a search for memory pages to free. They must exceed
+// one page, and a quarter of all node memory. After postponeSearch, the result is false until more nodes become unused.
 func (b *nodeAllocator) hasSparsePages() bool {
 	free, all := int64(len(b.free))*b.size, b.store.mem.kindBytes[b.kind].Load()
 	if free < pageSize/2 {
@@ -144,8 +143,8 @@ func (b *nodeAllocator) hasSparsePages() bool {
 	return free > max(pageSize, all/4) && len(b.free) > b.searchAbove
 }
 
-// postponeSearch delays the next search for a page with many free nodes until the total size of the
-// free nodes has grown by one page. Call it after a search has found no such page.
+// postponeSearch is called when compaction has found no memory page worth freeing. The next search waits until enough further tree
+// nodes are free to fill one page.
 func (b *nodeAllocator) postponeSearch() { b.searchAbove = len(b.free) + int(pageSize/b.size) }
 
 func (b *nodeAllocator) alloc() ref {
@@ -196,8 +195,8 @@ func (b *nodeAllocator) head(r ref) *uint64 {
 	return &b.store.tree.inner(r).head
 }
 
-// dropFreeNodes removes the nodes of one page from the free list, so that compaction can
-// evacuate the page.
+// dropFreeNodes removes the tree nodes in one memory page from the free list. They are then not allocated again while compaction
+// empties the page.
 func (b *nodeAllocator) dropFreeNodes(slot uint32) {
 	kept := b.free[:0]
 	for _, r := range b.free {

@@ -35,7 +35,7 @@ const maxVersionHeader = 9 * 8
 
 func roundUp8(n int64) int64 { return (n + 7) &^ 7 }
 
-// version refers to the words of a version record. The package comment describes the format.
+// version points to one stored version of a key, as an array of 64-bit words. The package comment describes the layout.
 type version struct{ words *[8]uint64 }
 
 func (s *Store) version(r ref) version { return version{words: (*[8]uint64)(s.mem.at(r))} }
@@ -157,8 +157,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 		head |= flagSub
 	}
 	size = fixedSize(head) + roundUp8(int64(len(f.value)))
-	// flagLarge must depend only on the length of the value. Do not use the actual size of the
-	// header here: it can differ after a restore, because snapshots omit some header fields.
+	// Decide by the maximum header size, so that flagLarge depends only on the value's length. The actual header size can change after
+	// a restore, because snapshots omit some header fields.
 	if roundUp8(int64(len(f.value)))+maxVersionHeader >= largeRecord {
 		head |= flagLarge
 		size += 8
@@ -166,9 +166,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 	return head, size
 }
 
-// writeFields writes a version record at address p. It does not write the references in the first
-// two words of the record. It does not copy f.value if the value is already at its place in the
-// record.
+// writeFields writes the record of one key version at address p. The caller must set the links to other records, which are in the first
+// two 64-bit words. The value f.value is copied only if it is not already in place.
 func writeFields(p unsafe.Pointer, head uint64, mod kv.Revision, f *fields) {
 	v, at := version{words: (*[8]uint64)(p)}, 3
 	put := func(x uint64) {

@@ -11,9 +11,10 @@ type Change struct {
 	Total int
 }
 
-// RevisionChanges calls yield once for each key that the revision rev has changed, in the order of the transaction.
-// It does nothing unless rev is above CompactRevision and in the view. It stores each change in c, which then refers
-// to memory of the store: it must not be modified, or used after yield returns.
+// RevisionChanges calls yield once for each key that the revision rev changed, in transaction order. It does nothing if rev is at most
+// CompactRevision, or newer than the view.
+//
+// c is the buffer for each change, and points into the store's memory. Do not modify it, or use it after yield returns.
 func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	if !v.open || rev <= v.compacted || rev > v.rev {
 		return
@@ -21,8 +22,8 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	s := v.store
 	var buf [1]uint64
 	refs := s.entryRefs(s.index.get(rev), &buf)
-	// replaced has an entry for each key that the transaction has changed several times. It maps the position of the key
-	// in the revision to the index of its last change in refs.
+	// A transaction can change the same key several times. For such keys, this map gives the position of the last change in refs. It is
+	// indexed by sub-revision: 0 for the transaction's first key, 1 for its second key, and so on.
 	var replaced map[int64]int
 	c.Total = 1
 	if len(refs) > 1 {

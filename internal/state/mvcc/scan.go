@@ -13,8 +13,8 @@ type leafKeys struct {
 	refs [leafItems]ref
 }
 
-// walk calls yield with the key records from key to end (exclusive), one leaf at a time and in
-// order. The caller must be the writer or have called epochs.pin.
+// walk visits the keys in the range [key, end) in order. It calls yield once per leaf. Every caller except the store's writer must call
+// epochs.pin first.
 func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 	if kv.FromKey(end) {
 		end = nil
@@ -95,8 +95,8 @@ func (s *Store) visibleVersion(k keyRecord, rev kv.Revision) ref {
 	return 0
 }
 
-// scan calls yield with the keys of a range that existed at revision rev. It reads the records
-// of all keys of a leaf together, so that the cache misses overlap.
+// scan calls yield with the keys in a range, as of revision rev. It loads all keys of a tree leaf in one batch, so that the CPU can
+// serve their cache misses in parallel.
 func (s *Store) scan(key, end []byte, rev kv.Revision, yield func(found []keyVersion) bool) {
 	if len(end) == 0 {
 		if r := s.hash.find(s.hash.sum(key), key); r != 0 {

@@ -19,11 +19,13 @@ type recentEvent struct {
 	event   weak.Pointer[kv.SharedEvent]
 }
 
-// get returns the cached event for version r of key k. On a cache miss, it calls create.
+// get returns the cached watch event for one version of the key k. c is that version, and r is its reference. On a cache miss, create()
+// builds the event.
 func (t *sharedEvents) get(r ref, k keyRecord, c version, prev bool, create func() kv.Event) *kv.SharedEvent {
 	slot := &t[(uint64(c.mod())+uint64(k.hash()))%uint64(len(t))] // consecutive changes of a key use different slots
 	if e := slot.Load(); e != nil && e.version == r && e.prev == prev {
-		// Compare the content too: another version may now use the memory at r.
+		// The cached event is for the same memory address r. But that memory may have been freed and reused for another key version, so
+		// compare the content too.
 		if ev := e.event.Value(); ev != nil && describesVersion(&ev.KV, k, c) {
 			return ev
 		}

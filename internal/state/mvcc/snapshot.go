@@ -44,9 +44,8 @@ const (
 	headerSize  = 32
 	chunkHeader = 16
 	chunkBytes  = 256 << 10
-	// maxChunk is the maximum size in bytes of a chunk of records. The last record of a chunk
-	// starts within the first chunkBytes bytes. Its value is smaller than largeRecord, and its key
-	// has at most maxKey bytes.
+	// maxChunk is the maximum size of a snapshot chunk of records, in bytes. A chunk can exceed chunkBytes by one record. That record
+	// has a key of at most maxKey bytes, and a value of less than largeRecord bytes.
 	maxChunk = chunkBytes + largeRecord + maxKey + 128
 	// entryContinued is larger than any shared length.
 	entryContinued = maxKey + 1
@@ -146,10 +145,10 @@ func (e *snapshotWriter) flush() {
 	e.previousKey = nil
 }
 
-// collectVersions selects the versions that the snapshot needs for the keys of one leaf, and
-// prefetches their values. It reads one version of each key in turn, so that the CPU can handle
-// several cache misses at the same time. Otherwise, a snapshot with a long history would take three
-// times as long.
+// collectVersions finds the key versions that the snapshot needs from one tree leaf, and prefetches their values.
+//
+// It alternates between the keys, reading one version of each per round. The CPU can then overlap the cache misses. This makes
+// snapshots with many old versions three times as fast.
 func (e *snapshotWriter) collectVersions(b *leafKeys) {
 	s := e.view.store
 	rev := e.view.rev

@@ -15,7 +15,8 @@ type Options struct {
 	// TightBytes is a threshold for the memory usage of the store, in bytes. Above it, compaction spends more CPU time to return
 	// unused memory to the system. 0 means no threshold.
 	TightBytes int64
-	// MaxLoadBytes is the memory above which [Store.Load] fails with code ResourceExhausted; 0 means no limit.
+	// MaxLoadBytes limits the memory that [Store.Load] may use; 0 means no limit. If Load needs more, it fails with the code
+	// ResourceExhausted.
 	MaxLoadBytes int64
 }
 
@@ -151,7 +152,8 @@ func (s *Store) Get(key []byte) (kv.KeyValue, bool) {
 	return s.get(key, s.Revision())
 }
 
-// get reads a key at revision rev. The caller must be the writer or have called the method pin of epochs.
+// get reads a key at revision rev. Any goroutine other than the store's writer must first call epochs.pin, so that the memory is not
+// freed during the read.
 func (s *Store) get(key []byte, rev kv.Revision) (kv.KeyValue, bool) {
 	r := s.hash.find(s.hash.sum(key), key)
 	if r == 0 {

@@ -74,8 +74,8 @@ type tree struct {
 func permCount(p uint64) int     { return int(p & 15) }
 func permAt(p uint64, i int) int { return int(p >> (4 + 4*i) & 15) }
 
-// permInsert returns p, a value of leaf.perm, with one more key at position i of the sorted order.
-// The argument place is the index of this key in leaf.refs.
+// permInsert adds a key to p, which encodes the sort order of a leaf's keys; see leaf.perm. The new key gets position i in this order.
+// The last argument is the key's index in the unsorted array leaf.refs.
 func permInsert(p uint64, i, place int) uint64 {
 	low := uint64(1)<<(4+4*i) - 1
 	return (p&low | p&^low<<4 | uint64(place)<<(4+4*i)) + 1
@@ -199,7 +199,7 @@ func (t *tree) keyAt(l *leaf, place int) []byte {
 	return t.store.key(ref(atomic.LoadUint64(&l.refs[place]))).bytes()
 }
 
-// path is the path from the root to a leaf. It includes the separators before and after each node.
+// path lists the tree nodes from the root to a leaf. For each node, it also stores the lower and upper bound of the node's key range.
 type path struct {
 	nodes   [maxDepth]ref
 	childAt [maxDepth]int
@@ -208,9 +208,8 @@ type path struct {
 	leaf    ref
 }
 
-// descend stores in p the path from the root to the leaf whose range contains the key. If this path
-// contains the node given in the argument stop, the path ends there, and p.leaf is set to that
-// node.
+// descend walks from the root to the leaf for the given key, and records the path in p. It ends early if it reaches the node "stop". In
+// that case, p.leaf is that node, even if it is not a leaf.
 func (t *tree) descend(key []byte, stop ref, p *path) {
 	r, height := t.rootAndHeight()
 	p.depth = 0
@@ -332,9 +331,8 @@ func (k *childList) add(n *inner, from, to int) {
 	k.level = n.head >> levelShift & 15
 }
 
-// nodeChange describes the replacement of n adjacent tree nodes by one or two new nodes. The field
-// sep is the separator between two new nodes. The field live contains the number of live keys in
-// each new node. It is unused if one node replaces one node.
+// nodeChange describes the replacement of n adjacent tree nodes by one or two new nodes. If there are two, sep is the separator key
+// between them. live[i] is the number of undeleted keys in nodes[i]. It is unused if a single node replaces a single node.
 type nodeChange struct {
 	n     int
 	nodes [2]ref
@@ -390,7 +388,8 @@ func (t *tree) replace(p *path, d int, c nodeChange) {
 	t.store.retire(retired{kind: retiredInner, ref: old})
 }
 
-// replaceInner rebuilds the inner node p.nodes[d] with the children in k, and splits or merges it.
+// replaceInner rebuilds the inner node p.nodes[d] with the children in k. It splits the node if it has too many children, and tries to
+// merge it if it has too few.
 func (t *tree) replaceInner(p *path, d int, k *childList) {
 	lo, hi := p.lo[d], p.hi[d]
 	switch {

@@ -15,7 +15,8 @@ func (t *tree) moveKey(key []byte, from, to ref) {
 	panic("mvcc: cannot move a key that is not in the tree")
 }
 
-// moveSeparator updates the tree's only reference to a separator whose record was moved.
+// moveSeparator is called after a separator key of the B-tree was moved in memory. It updates the one inner node that points to this
+// key.
 func (t *tree) moveSeparator(key []byte, from, to ref) {
 	r, height := t.rootAndHeight()
 	for range height {

@@ -223,8 +223,8 @@ func (t *Tx) Commit() kv.Revision {
 	}
 	s.rev.Store(int64(rev))
 	t.endCount()
-	// Store s.rev before calling s.hub.notify. A watcher that registers too late for the
-	// notification then finds the changes in its view.
+	// Notify the watchers only after the new revision was published in s.rev. A watcher that registers too late for the notification
+	// then sees the changes when it reads the store.
 	s.hub.notify(rev, t.versions)
 	s.hub.notified.Store(int64(rev))
 	t.versions = t.versions[:0]

@@ -40,17 +40,18 @@ func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err e
 	return Replace(fsys, dir)
 }
 
-// markPrefix starts the name of an empty marker file. The file shows that its directory contains old data that a member has discarded
-// automatically. The rest of the name is the cluster ID and the new ID that the member got when it discarded the data.
+// markPrefix starts the name of an empty file that marks a directory's data as automatically discarded; see [MarkAutomatic]. The rest
+// of the name is the cluster ID and the member's new ID.
 const markPrefix = "superseded-"
 
 func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic creates a marker file in the directory at the path aside, which contains data that the member has discarded
-// automatically. The marker allows the member to delete this directory after a later automatic discard; a directory without a marker is
-// never deleted. successor is the new ID that the member uses after the discard.
+// MarkAutomatic marks a directory of old data that the member has discarded without an operator. The member may delete a marked
+// directory the next time that it discards data. It never deletes unmarked directories.
+//
+// The arguments after fsys are the directory's path, the cluster ID and the member's new ID.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -84,7 +85,7 @@ func OlderCopies(fsys vfs.FS, dir string, cluster, member uint64) (older []strin
 	return older
 }
 
-// copiesOf returns all paths that moveAside may have created for dir. It skips a directory that it cannot read.
+// copiesOf returns the directories with old data of the data directory, such as DIR.aside-1; see moveAside. It ignores read errors.
 func copiesOf(fsys vfs.FS, dir string) (paths []string) {
 	for _, prefix := range asidePrefixes(dir) {
 		parent, base := filepath.Split(prefix)

@@ -14,17 +14,18 @@ import (
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
-// RecoveryDir contains the snapshot that a recovery from one member has written. The recovery takes effect with one write,
-// which resets the log to this snapshot. Before that write, no member may load the snapshot.
+// RecoveryDir is the directory in which a disaster recovery prepares its snapshot. The recovery takes effect with one write, which
+// resets the Raft log to that snapshot. Before this write, no member may load the snapshot.
 const RecoveryDir = "recover"
 
 // stagedName matches the names of the files that a recovery writes to RecoveryDir. Other files there are not Concord's, because an
 // application can have its own directory with that name.
 var stagedName = regexp.MustCompile(`^([0-9a-f]{16}\.snap|[0-9]+\.tmp)$`)
 
-// FinishRecovery cleans up after an interrupted recovery of the cluster from this member. If the recovery has already reset the log,
-// FinishRecovery completes it. Otherwise, it removes the files that the recovery has written. It must be called before member.json is
-// read, and may be repeated after a crash. dir must be locked, and its log must be closed.
+// FinishRecovery cleans up after an interrupted disaster recovery in dir. If the Raft log was already reset, it completes the recovery.
+// Otherwise it deletes the recovery's files.
+//
+// Call it before reading member.json. dir must be locked, and the log must be closed. The call may be repeated after a crash.
 func FinishRecovery(fsys vfs.FS, dir string) error {
 	staging := filepath.Join(dir, RecoveryDir)
 	names, err := fsys.ReadDir(staging)
@@ -46,16 +47,15 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	// If a recovery of the cluster has reset the log, the log ends at its snapshot. An ordinary log can end there too, so
-	// installRecovered also checks that RecoveryDir contains this snapshot.
+	// Find out whether the disaster recovery has already reset the log. A reset log has no entries after its snapshot. That can also be
+	// true of an ordinary log, so installRecovered checks that the snapshot is in RecoveryDir.
 	endsAtSnapshot := log.Last != 0 && log.Last == log.Snapshot.Index
 	if endsAtSnapshot {
 		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
 			return err
 		}
 	}
-	// Remove the files that remain in RecoveryDir. Either their recovery has not taken effect, or it is complete and no longer needs
-	// them.
+	// The remaining files in RecoveryDir are no longer needed: the recovery that wrote them is either complete, or never took effect.
 	for _, name := range staged {
 		if err := RemoveAll(fsys, filepath.Join(staging, name)); err != nil {
 			return err
@@ -70,8 +70,8 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	return fsys.SyncDir(dir)
 }
 
-// installRecovered moves the snapshot with the position at from RecoveryDir to the snapshots of the member. It does nothing
-// if the member already has this snapshot, or if RecoveryDir does not contain it.
+// installRecovered moves the snapshot that a recovery has prepared in RecoveryDir to the member's snapshot directory. The given log
+// position identifies the snapshot. Nothing happens if the snapshot is already installed, or is missing from RecoveryDir.
 func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	snaps, err := snapshot.Open(fsys, filepath.Join(dir, "snap"), snapshot.Options{})
 	if err != nil {
@@ -85,8 +85,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if slices.ContainsFunc(snaps.List(), matches) || !slices.ContainsFunc(staged.List(), matches) {
 		return nil
 	}
-	// Open the log once, because that makes its last write durable. After a failed sync, the write that has reset the log may exist
-	// only in the page cache. A power failure could then leave the old log together with the recovered snapshot.
+	// The recovery has reset the log, but a failed sync may have left that write only in the page cache. A power failure would then
+	// bring back the old log, next to the new snapshot. So open the log, which syncs its last write.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return err
@@ -94,8 +94,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	// Clear the flags in member.json before the recovered snapshot is moved out of RecoveryDir. In the opposite order, a crash between
-	// the two actions would leave the flags set forever, because this function returns early once the snapshot has been moved.
+	// Move the snapshot out of RecoveryDir last, because this marks the recovery as complete. If it were moved first, a crash could
+	// leave the old cluster's flags in member.json forever.
 	if err := clearOldClusterFlags(fsys, dir); err != nil {
 		return err
 	}

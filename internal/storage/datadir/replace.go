@@ -25,7 +25,8 @@ const (
 	replacedDir   = "replaced"       // Step 4, if only this name remains: the old data is being moved aside.
 )
 
-// KeysDir contains the keys of this machine after a key rotation. It can be in a data directory, but is no part of the data.
+// KeysDir is the directory in which a key rotation stores this machine's new cryptographic keys. It can be inside the data directory,
+// but does not count as member data.
 const KeysDir = "rotated-keys"
 
 // DiagnosisDir contains the member's log of diagnostic events. It is kept when the data is replaced, because these events explain why
@@ -77,9 +78,9 @@ func Replace(fsys vfs.FS, dir string) (aside string, err error) {
 	return FinishReplace(fsys, dir)
 }
 
-// renameStage renames the subdirectory with the new data, and syncs the rename to disk. The name of that subdirectory records how far
-// the replacement of the data has progressed (see [BuildingDir]), so call renameStage before moving the files of the next step.
-// Otherwise, a power failure could leave moved files and the old name, and FinishReplace would continue with the wrong step.
+// renameStage durably records the progress of replacing a data directory. It renames the subdirectory with the new data, whose name
+// identifies the current step; see [BuildingDir]. After a crash, FinishReplace resumes that step. Therefore call renameStage before a
+// step moves any files.
 func renameStage(fsys vfs.FS, dir, from, to string) error {
 	if err := fsys.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
 		return err
@@ -87,11 +88,11 @@ func renameStage(fsys vfs.FS, dir, from, to string) error {
 	return fsys.SyncDir(dir)
 }
 
-// FinishReplace completes a replacement of the data in dir that [Replace] has begun. It does nothing if there is no replacement, or if
-// the new data is incomplete. It may be repeated after a crash. dir must be locked.
+// FinishReplace completes the work of [Replace]: it moves the old data in dir away, and installs the new data. It returns where the old
+// data is now, or "". dir must be locked. The call may be repeated after a crash.
 //
-// It returns the new path of the old data, or "" if there is none. It returns an error if dir has no data because the restore of a
-// backup was interrupted while it wrote [BuildingDir].
+// Without complete new data, it does nothing. It fails if dir contains only the incomplete data of an interrupted restore
+// ([BuildingDir]).
 func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -101,7 +102,7 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	if err != nil {
 		return "", err
 	}
-	// The names of the subdirectories show which steps remain.
+	// Find out which steps of replacing the data remain. Each unfinished step leaves a subdirectory with a known name.
 	mustMoveOld := slices.Contains(names, CompleteDir)
 	mustInstallNew := mustMoveOld || slices.Contains(names, InstallingDir)
 	mustMoveAside := mustMoveOld || slices.Contains(names, replacedDir)
@@ -114,8 +115,9 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, BuildingDir))
 	}
 	if mustMoveOld {
-		// Old and new files have the same names, so only CompleteDir tells them apart: while it exists, all data files directly in dir
-		// are old. After it has been renamed to InstallingDir, they are new.
+		// Move the old data files away, and then rename CompleteDir to record that this step is done. The record is needed after a
+		// crash, because old and new files have the same names. While CompleteDir exists, the data files in dir are old. Afterwards,
+		// they are new.
 		if err := moveFiles(fsys, dir, filepath.Join(dir, replacedDir), data); err != nil {
 			return "", err
 		}
@@ -191,7 +193,7 @@ func moveAside(fsys vfs.FS, dir string) (aside string, err error) {
 	return "", fmt.Errorf("rename the old data: %w", err)
 }
 
-// unusedPath appends to prefix the lowest number for which no directory exists.
+// unusedPath returns the first of the paths prefix+"1", prefix+"2", and so on, that does not exist.
 func unusedPath(fsys vfs.FS, prefix string) (string, error) {
 	for i := 1; ; i++ {
 		path := fmt.Sprintf("%s%d", prefix, i)

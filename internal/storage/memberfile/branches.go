@@ -10,25 +10,27 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// BranchesName is the name of the file that contains [Branches]. It is a separate file, because older
-// programs reject a member.json with unknown fields.
+// BranchesName is the name of the file that records disaster recoveries; see [Branches]. This data cannot be in member.json, because
+// older Concord versions reject unknown fields there.
 const BranchesName = "branches.json"
 
-// Branches records which line of its cluster's history a member belongs to. Each recovery of the cluster from a single member
-// starts a new line. A conflict means that members of another line are still running. The file branches.json exists only after
-// a recovery or a conflict.
+// Branches is the content of the file branches.json. Recovering a cluster from a single member forks its history, like a Git branch.
+// The file records which branch this member is on. It also records conflicts: members that still run on another branch. It exists only
+// after a recovery or a conflict.
 type Branches struct {
-	// Recoveries lists the recoveries of the cluster (each from a single member) from which this member's data descends, oldest first.
+	// Recoveries lists the disaster recoveries that this member's data has gone through, oldest first. Each one rebuilt the cluster
+	// from a single member.
 	Recoveries []Recovery `json:"recoveries,omitempty"`
-	// Others lists the members that have responded to this member, but that a recovery has separated from it. Each such member is a
-	// conflict, because two parts of the cluster continue independently.
+	// Others lists former members that still run although a disaster recovery has split them off from this cluster. Each has responded
+	// since the recovery. Such a member shows that two parts of the cluster run independently.
 	Others []Other `json:"others,omitempty"`
-	// Discardable permits a start with --rejoin to discard this member's data. It is set if the member, while it ran without --rejoin, has
-	// found that a recovery has split the cluster; see the field Others. Without this flag, a --rejoin option that an operator had set
-	// earlier and forgotten would decide which part of the cluster loses its data.
+	// Discardable allows --rejoin to discard this member's data after a recovery has split the cluster. It is set if the member detects
+	// the split while it runs without --rejoin.
+	//
+	// So the operator must add --rejoin afterwards. An old, forgotten flag cannot decide which part of the cluster loses its data.
 	Discardable bool `json:"discardable,omitempty"`
-	// Keepable permits a start with --keep-data to choose this member's data over that of the members in the field Others. It is set if
-	// the member, while it ran without --keep-data, has found that a recovery has separated it from those members.
+	// Keepable is true if the next start may use --keep-data. When a disaster recovery has split the cluster in two, that flag chooses
+	// this member's data. The member sets Keepable when it detects the split, unless it already runs with --keep-data.
 	Keepable bool `json:"keepable,omitempty"`
 }
 
@@ -57,24 +59,23 @@ func Lineage(cluster uint64, recoveries []Recovery) []uint64 {
 	return ids
 }
 
-// Other describes a member that a recovery has separated from this member, and that continues independently. Members also send
-// this record to each other.
+// Other describes a former peer that runs in a separate cluster since a disaster recovery. This struct is also sent between members.
 type Other struct {
 	Member uint64   `json:"member,string"`
 	Name   string   `json:"name"`
 	Addrs  []string `json:"addrs"`
-	// Older is true if this member's data comes from a recovery in which the other member took no part. Newer is true if the
-	// other member's data comes from a recovery in which this member took no part. Both are true if each side was recovered
-	// separately from the same cluster.
+	// Older is true if the other member has missed a disaster recovery that this member went through. Newer is true in the opposite
+	// case. Both are true if the two members were recovered separately from the same cluster.
 	Older bool `json:"older,omitempty"`
 	Newer bool `json:"newer,omitempty"`
-	// HadLeader is true if the other member has ever reported a leader.
+	// HadLeader is true if the other member has ever reported that its cluster has a leader.
 	HadLeader bool `json:"had_leader,omitempty"`
 }
 
-// Completed returns the recoveries that have taken effect. A recovery saves branches.json before it removes the other members, so the
-// last recovery in the file may have been interrupted. self is the ID of this member. removed reports whether the state of this member
-// records the removal of an ID.
+// Completed returns the disaster recoveries that have finished. Only the last one in b.Recoveries can be unfinished.
+//
+// A recovery first records itself, and then removes the other members. If they are not removed, the recovery was interrupted. The
+// callback must report whether the local state lists a member as removed. self is this member's ID.
 func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recovery {
 	n := len(b.Recoveries)
 	if n == 0 {
@@ -88,8 +89,8 @@ func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recove
 	return b.Recoveries
 }
 
-// LoadBranches reads the file in dir. It returns the zero value if the file is missing, and a [CorruptError] if
-// the file is damaged.
+// LoadBranches reads the file branches.json in dir. It returns the zero value if the file is missing, and a [CorruptError] if the file
+// is damaged.
 func LoadBranches(fsys vfs.FS, dir string) (b Branches, err error) {
 	path := filepath.Join(dir, BranchesName)
 	data, err := read(fsys, path)
@@ -105,7 +106,7 @@ func LoadBranches(fsys vfs.FS, dir string) (b Branches, err error) {
 	return b, nil
 }
 
-// SaveBranches atomically and durably replaces the file in dir.
+// SaveBranches writes b to the file branches.json in dir, atomically and durably.
 func SaveBranches(fsys vfs.FS, dir string, b Branches) error {
 	path := filepath.Join(dir, BranchesName)
 	data, err := json.MarshalIndent(b, "", "  ")

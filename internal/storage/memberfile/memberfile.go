@@ -56,8 +56,8 @@ type File struct {
 	// LogLost is set if a message from a leader has proved that the member's log lacks entries that the member had acknowledged. The
 	// flag stays set until the data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
-	// LossIsFinal equals LogLost; Save sets it. The field exists to stop releases up to 0.4.0, which would clear LogLost and vote
-	// again. Those releases do not know this field, so they treat the file as damaged.
+	// LossIsFinal keeps a member with a lost log from voting after a downgrade. Releases up to 0.4.0 would simply clear LogLost, but
+	// they treat a file with an unknown field as damaged. Save therefore copies LogLost to this field.
 	LossIsFinal bool `json:"lost_final,omitempty"`
 	// HealedAt is when the member last discarded damaged data without an operator, in seconds since 1970. Using this field requires
 	// feature level 4.
@@ -71,7 +71,7 @@ type File struct {
 	// Bootstrap is the encoded state of the bootstrap protocol. It is empty if the
 	// protocol never ran.
 	Bootstrap json.RawMessage `json:"founding,omitempty"`
-	// Checksum is the CRC-32C of the file with Checksum set to 0. Save sets it.
+	// Checksum is the CRC-32C of the file's content, computed while this field is 0. [Save] fills it in.
 	Checksum uint32 `json:"checksum"`
 }
 
@@ -108,8 +108,8 @@ func (e *ClusterError) Error() string {
 		"check the data directory: one of them was copied from a different directory", e.File, e.Has, e.Source, e.Want)
 }
 
-// Load reads the file in dir. The error is fs.ErrNotExist if the file is missing, a
-// [FormatError], a [CorruptError] or an error of the file system.
+// Load reads member.json in dir. If the file is missing, the error wraps fs.ErrNotExist. Other possible errors are [FormatError],
+// [CorruptError] and file system errors.
 func Load(fs vfs.FS, dir string) (File, error) {
 	path := filepath.Join(dir, Name)
 	b, err := read(fs, path)
@@ -255,7 +255,8 @@ func replace(fs vfs.FS, dir string, f File) error {
 	return fs.SyncDir(dir) // until this sync, a power failure can bring back the old file
 }
 
-// allocateReserve creates the reserve file if it is missing. It ignores errors, because only a full disk needs the reserve.
+// allocateReserve creates a file that reserves disk space, so that [Save] can free this space on a full disk. Errors are ignored,
+// because the file is not needed otherwise.
 func allocateReserve(fs vfs.FS, dir string) {
 	f, err := fs.OpenFile(filepath.Join(dir, ReserveName), os.O_RDWR|os.O_CREATE)
 	if err != nil {

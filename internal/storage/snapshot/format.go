@@ -131,7 +131,8 @@ func (t *totals) add(crc uint32, n int) {
 	t.checksum = crc32.Update(t.checksum, castagnoli, binary.LittleEndian.AppendUint32(nil, crc))
 }
 
-// endRecord returns the encoded end record. key is the checksum of the header.
+// endRecord encodes the last record of a snapshot file. The argument is the checksum of the file header, which seeds the checksum of
+// this record.
 func (t totals) endRecord(key uint32) []byte {
 	le := binary.LittleEndian
 	b := make([]byte, chunkHeaderSize, endSize)

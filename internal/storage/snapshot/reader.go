@@ -20,8 +20,8 @@ type Reader struct {
 	err     error    // result of Read after rest was returned
 }
 
-// NewReader returns a Reader for a file outside of a store, for example a backup. It
-// verifies the header and the end record.
+// NewReader returns a Reader for a snapshot file that no [Store] manages, such as a backup. It verifies the file's header and its final
+// record.
 func NewReader(f vfs.File, name string) (*Reader, error) {
 	size, err := f.Size()
 	if err != nil {
@@ -52,7 +52,8 @@ func NewReader(f vfs.File, name string) (*Reader, error) {
 	return &Reader{name: name, header: header, totals: t, file: f}, nil
 }
 
-// endsAt reports whether the chunks that t describes end at this offset of a file with the given header.
+// endsAt reports whether the chunks of a snapshot file end exactly at offset. It computes their end from the header, and from the chunk
+// count and byte count in t.
 func (t totals) endsAt(offset int64, header fileHeader) bool {
 	// Check t.bytes and t.chunks first, so that the sum below cannot overflow.
 	chunkSize := uint64(header.chunkSize)

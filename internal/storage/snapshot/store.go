@@ -132,8 +132,8 @@ func (s *Store) List() []Meta {
 	return metas
 }
 
-// Incomplete returns the indexes of the listed snapshots whose file is missing, or has an invalid header or end record. It
-// reads no chunks, so it is much faster than Check. dir is a path of the store's directory.
+// Incomplete returns the indexes of the snapshots whose files are missing or obviously damaged. It reads only the header and the end of
+// each file, so it is much faster than Check. dir must be a path to the snapshot directory of s.
 func (s *Store) Incomplete(dir string) (indexes []uint64) {
 	for _, m := range s.List() {
 		r, err := openReader(s.fs, filepath.Join(dir, filepath.Base(s.path(m.Index))))
@@ -344,9 +344,10 @@ func isUnreadable(err error) bool {
 // Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.
 func (s *Store) Verify(index uint64) (Meta, error) { return s.Check(s.dir, index, nil) }
 
-// Check is like Verify, but opens the snapshot file by its name in dir. dir must be a path of the store's directory. If w is not
-// nil, Check copies the file to w, and treats a missing or unreadable file as damage. w can slow the check down by blocking, or
-// abort it by returning an error.
+// Check is like Verify, but opens the snapshot file through the path dir, which must lead to the store's directory.
+//
+// w is optional. It receives all bytes that are read. It can block to slow down the check, or return an error to abort it. If w is set,
+// a missing or unreadable file also counts as damaged.
 func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error) {
 	known, err := s.find(index)
 	if err != nil {
@@ -355,8 +356,8 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 	path := filepath.Join(dir, filepath.Base(known.path))
 	m, err = s.readFromDisk(path, w)
 	if _, damaged := errors.AsType[*CorruptError](err); damaged {
-		// Read the file again, because faulty RAM can also cause a checksum error. Otherwise, a repair could replace an intact file
-		// with data from the faulty RAM.
+		// Confirm the damage with a second read, because faulty RAM can also cause a checksum error. A needless repair could overwrite
+		// an intact file with data from that RAM.
 		m, err = s.readFromDisk(path, w)
 	}
 	if w != nil && isUnreadable(err) {

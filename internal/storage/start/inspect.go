@@ -29,8 +29,8 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 		return f, nil, identityErr
 	}
 	if f.Identity != Valid {
-		// Load the previous version of member.json. It contains the cluster ID, which the member needs to replace its data
-		// automatically. Not every file system keeps that version.
+		// member.json is missing or damaged, so try its previous version, which some file systems keep. The member needs the cluster ID
+		// from it to replace its data automatically.
 		f.File, _ = memberfile.LoadPrevious(fsys, dir)
 		f.Used, err = wasUsed(fsys, dir, f.File)
 		if err != nil {
@@ -41,16 +41,16 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	if err != nil {
 		return f, nil, err
 	}
-	// If branches.json cannot be read, assume a conflict, because the file may record one. The member reports the read error
-	// later, when it opens its state.
+	// branches.json records whether a disaster recovery has split the cluster. If the file is unreadable, assume such a split. The
+	// member reports the read error later, when it opens its state.
 	branches, branchesErr := memberfile.LoadBranches(fsys, dir)
 	f.Conflict = branchesErr != nil || len(branches.Others) > 0
 	f.Discardable = branches.Discardable
 	return f, identityErr, nil
 }
 
-// wasUsed reports whether dir shows that its member has belonged to a cluster. previous is the previous version of member.json. The
-// mere existence of that version proves nothing, because a crash during the first start can also leave it, without a cluster ID.
+// wasUsed reports whether the data directory has ever belonged to a cluster. The last argument is the previous version of member.json.
+// The mere existence of that file proves nothing: a crash during the first start can also leave it behind.
 func wasUsed(fsys vfs.FS, dir string, previous memberfile.File) (bool, error) {
 	if previous.ClusterID != 0 || hasDiscarded(previous) {
 		return true, nil

@@ -4,19 +4,20 @@ import "github.com/concord-kv/concord/internal/storage/memberfile"
 
 // Facts describe a data directory.
 type Facts struct {
-	// Identity is the state of member.json. If it is not [Valid], File is the previous version of the file, or zero.
+	// Identity says whether member.json is valid. If it is, File holds its content. Otherwise, File holds the previous version of
+	// member.json, or the zero value.
 	Identity Identity
 	File     memberfile.File
-	// Used is true if other files show that the directory has belonged to a cluster. It is set only if Identity is not Valid.
+	// Used is set only if member.json is missing or damaged. It is true if other files show that the directory has belonged to a
+	// cluster.
 	Used bool
 	// HasLog is true if the directory contains a log, which can be empty.
 	HasLog bool
-	// Conflict is true if the member has found another history of its cluster: members that have continued separately
-	// after a recovery. It is also true if branches.json, which records such conflicts, cannot be read.
+	// Conflict is true if the member has found that a disaster recovery has split its cluster into independent parts. The file
+	// branches.json records this. If that file is unreadable, Conflict is true too.
 	Conflict bool
-	// Discardable is true if Options.Rejoin was off when the member detected the conflict that the field Conflict reports. Only then does
-	// Options.Rejoin discard the member's conflicting data. Without this rule, a Rejoin setting that an operator has forgotten to remove
-	// would discard the data in a later conflict.
+	// Discardable is true if Options.Rejoin may discard the member's data to resolve a conflict with another cluster. The operator must
+	// have turned Rejoin on after the conflict was detected. This rule keeps an old, forgotten setting from discarding data.
 	Discardable bool
 
 	// The caller of Inspect adds the following facts.
@@ -66,19 +67,19 @@ const (
 
 // Options are the settings of a member that affect its start.
 type Options struct {
-	// Rejoin is the request of an operator to discard data with which the member cannot run, or which differs from the
-	// data of the cluster.
+	// Rejoin is set by an operator. It tells the member to discard its data if the data is unusable or differs from the cluster's data.
 	Rejoin bool
 	// Heal permits the member to discard damaged data without an operator, if the other members can replace it.
 	Heal bool
-	// KeepData is the request of an operator to keep this member's data, if the data conflicts with that of other members after a
-	// recovery. It disables Heal.
+	// KeepData is true if an operator has chosen to keep this member's data after a disaster recovery has split the cluster in two. The
+	// member then never discards damaged data by itself, even with [Options.Heal].
 	KeepData bool
-	// HasPeers is true if the member can find other members: it has a list of peers or a cluster name.
+	// HasPeers is true if the member can find other members, either from a list of peers or by discovery with a cluster name.
 	HasPeers bool
 	// Discovers is true if the member finds the other members by a cluster name.
 	Discovers bool
-	// OperatorManaged is true if only an operator adds and removes members. It disables Heal.
+	// OperatorManaged is true if only an operator adds and removes members. The member then never discards damaged data by itself, even
+	// with [Options.Heal].
 	OperatorManaged bool
 }
 
@@ -91,8 +92,9 @@ const (
 	Refuse Action = iota
 	// Run starts the member with its stored ID and data. If the member is new, it forms or joins a cluster.
 	Run
-	// Wait means that the member needs the other members first. In the state [Joining], it waits until they admit it, and
-	// never forms a new cluster. In all other states, it requests [Facts].Answer from them and calls [Decide] again.
+	// Wait means that the member must contact the cluster before it can start. In the state [Joining], it waits to be admitted, and
+	// never forms a new cluster. In other states, it asks whether the cluster can replace its data. It then calls [Decide] again, with
+	// the reply in [Facts].Answer.
 	Wait
 	// Discard moves the member's data to another directory. The data directory is then in the state [Joining], with a new member ID.
 	Discard
@@ -144,8 +146,8 @@ func Decide(f Facts, o Options) Decision {
 // mayBeUnique reports whether the directory may contain writes that the other members lack.
 func (f Facts) mayBeUnique() bool { return f.File.DataMismatch || f.Conflict }
 
-// stateOf returns the first state that applies to the directory. It checks for lost data before it considers Intact and New, because
-// in these two states the member would run with its stored ID.
+// stateOf classifies a data directory at startup. The order of the cases matters: the checks for data loss must come first. Otherwise
+// the result could be Intact or New, and a member that has lost data would run under its old ID.
 func stateOf(f Facts, o Options) State {
 	file := f.File
 	knownToDiffer := file.DataMismatch || f.Discardable
@@ -165,12 +167,12 @@ func stateOf(f Facts, o Options) State {
 	case o.Rejoin && knownToDiffer:
 		return Differs
 	case file.LogLost:
-		// The log lacks acknowledged entries, although it looks intact. The leader that has revealed this loss may no longer run, so
-		// only the flag LogLost keeps the member from voting again.
+		// An earlier run has learned from the leader that this member's log lacks acknowledged entries. The member must not vote again.
+		// The flag LogLost is the only evidence: the log looks intact, and that leader may be gone.
 		return LostEntries
 	case file.ClusterID != 0 && !f.HasLog:
-		// The log was lost: a member creates its log before it saves the cluster ID, so a crash cannot cause this state. The member
-		// must not continue with an empty log, because that log would lack its votes and acknowledged entries.
+		// A member creates its log before it saves the cluster ID. A cluster ID without a log therefore proves that the log was lost.
+		// The member must not start with an empty log, because it would forget its votes and acknowledged entries.
 		return LostLog
 	case f.Damage == MixedFiles:
 		return Mixed
@@ -179,13 +181,14 @@ func stateOf(f Facts, o Options) State {
 	case file.ClusterID != 0:
 		return Intact
 	case hasDiscarded(file):
-		// The cluster of this member still exists. Do not treat the member as new, because a new member could form a second cluster.
+		// The member has discarded its data, but its cluster still exists. It must join that cluster again. If it counted as new, it
+		// could form a second cluster.
 		return Joining
 	}
 	return New
 }
 
-// hasDiscarded reports whether file was written by a member that has discarded its data, or is about to, in order to join again.
+// hasDiscarded reports whether the member has decided to discard its data and rejoin the cluster. The data can still be on disk.
 func hasDiscarded(file memberfile.File) bool { return file.JoinOnly || len(file.RejoinAt) > 0 }
 
 // actionFor returns what a starting member does if its data directory is in the state s.
@@ -220,8 +223,8 @@ func actionFor(s State, f Facts, o Options) Action {
 	return actionAfterLoss(f, o)
 }
 
-// actionAfterLoss decides whether a member that has lost data may discard the rest and get a new copy from the cluster, without an
-// operator. It handles the states LostIdentity, LostLog, LostEntries and Damaged. It never returns the action Run, because the member may
+// actionAfterLoss decides what a member does after a data loss (LostIdentity, LostLog, LostEntries or Damaged). The member may be
+// allowed to discard its remaining data automatically, and get a new copy from the cluster. It must never just run on, because it may
 // have lost a vote or an acknowledged entry.
 func actionAfterLoss(f Facts, o Options) Action {
 	mayHeal := o.Heal && !o.KeepData && !o.OperatorManaged

@@ -47,7 +47,8 @@ func ReplaceFile(fsys FS, name string, data []byte) error {
 	return fsys.SyncDir(filepath.Dir(name))
 }
 
-// lostName reports whether name is known to refer to another file than f.
+// lostName reports whether the open file f was replaced, so that its path now leads to a different file. It returns false if it cannot
+// tell.
 func lostName(fsys FS, name string, f File) bool {
 	named, err := fsys.OpenFile(name, os.O_RDONLY)
 	if err != nil {

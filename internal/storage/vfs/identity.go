@@ -41,7 +41,7 @@ func (osFS) Identify(name string) (Identity, error) {
 	return Identity{info: info}, err
 }
 
-// Identify distinguishes a file or directory from a later one with the same name.
+// Identify returns the identity of a file or directory. A file that is deleted and created again gets a different identity.
 func (m *Mem) Identify(name string) (Identity, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

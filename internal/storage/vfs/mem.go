@@ -64,11 +64,11 @@ func (e *ShortWrite) Unwrap() error { return e.Err }
 // The zero Mem is an empty file system without a size limit. Its methods may be called
 // concurrently. Set its fields before the first call.
 type Mem struct {
-	// Hook is called before each operation if it is not nil. No locks are held, so it may
-	// block. If it returns an error, the operation fails without an effect, with two
-	// exceptions. If the error is a *ShortWrite, a part of the data is written. After a
-	// failed sync, the bytes written since the previous sync remain only in the cache,
-	// and later syncs do not make them durable, as on Linux.
+	// Hook, if not nil, is called before each operation. It may block, because no locks are held. If it returns an error, the operation
+	// fails, normally without an effect.
+	//
+	// A *ShortWrite error still writes a part of the data. After a failed sync, the unsynced bytes stay in the cache but never become
+	// durable, as on Linux.
 	Hook func(Op) error
 	// Capacity is the maximum number of allocated bytes; 0 means unlimited. Operations
 	// that need more return ENOSPC. Use [Mem.Resize] to change it later.
@@ -186,11 +186,10 @@ func (m *Mem) Kill() {
 	m.generation++
 }
 
-// Crash simulates a power failure. Each 512-byte sector with unsynced data retains its
-// newest bytes, the bytes of the last sync, or a version between them. Some unsynced
-// changes of file names are lost. If one is lost, all later changes of the same name are
-// lost too. A rename is lost or retained as a whole, also between two directories. rng
-// decides what is lost.
+// Crash simulates a power failure; rng decides what is lost.
+//
+// Each unsynced 512-byte sector can fall back to any version since its last sync. Unsynced changes of file names can be lost too.
+// Losing one also loses all later changes of that name. A rename is atomic, even between directories.
 func (m *Mem) Crash(rng *rand.Rand) { m.crash(rng, func() float64 { return survivalRate(rng) }) }
 
 // LoseUnsynced is like [Mem.Crash], but loses every unsynced change.

@@ -57,7 +57,7 @@ func (b binding) apply(names map[string]entry) {
 	}
 }
 
-// nameChange is one atomic change of one or two names.
+// nameChange is one atomic change of directory entries. For example, creating a file changes one entry, and a rename changes two.
 type nameChange struct {
 	bindings []binding
 	// removed is the empty directory that the change has removed, or nil.
@@ -68,8 +68,8 @@ func (c nameChange) touches(d *memDir) bool {
 	return slices.ContainsFunc(c.bindings, func(b binding) bool { return b.at.dir == d })
 }
 
-// needs reports whether the change c of a file name depends on the given earlier change. A simulated crash that loses the earlier change
-// must then lose c too. Otherwise, the crash could leave a file with two names, or a file in a removed directory.
+// needs reports whether the directory change c depends on an earlier one. If a simulated crash loses the earlier change, it must also
+// lose c. Otherwise, a file could end up with two names, or in a removed directory.
 func (c nameChange) needs(earlier nameChange) bool {
 	for _, b := range earlier.bindings {
 		sameName := slices.ContainsFunc(c.bindings, func(own binding) bool { return own.at == b.at })
@@ -160,8 +160,8 @@ func (m *Mem) syncNames(selected func(nameChange) bool) {
 	m.unsynced = left
 }
 
-// crashNames simulates a power failure for file names: it undoes some unsynced changes of names. Each directory has its
-// own probability of a loss.
+// crashNames simulates the effect of a power failure on directories. It randomly undoes unsynced creations, renames and deletions. The
+// probability differs for each directory.
 func (m *Mem) crashNames(rng *rand.Rand, nextRate func() float64) {
 	lost := make([]bool, len(m.unsynced))
 	needsLost := func(i int) bool {

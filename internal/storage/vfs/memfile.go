@@ -13,7 +13,8 @@ const pageSize = 16 << 10
 // page contains a part of a file. It is nil if this part contains only zeros or is not allocated.
 type page *[pageSize]byte
 
-// inode is the content of a file. The field undo has the old data of each unsynced write.
+// inode is the content of a simulated file. It also keeps the data that unsynced writes have overwritten, so that a simulated crash can
+// revert them.
 type inode struct {
 	pages       []page
 	zeroed      []bool // true: the page is allocated although pages has nil
@@ -24,7 +25,7 @@ type inode struct {
 	unlinked    bool // the file has no name; its pages do not count as allocated
 }
 
-// undo contains the data that an unsynced write has replaced. If old is nil, the data was zero.
+// undo saves the bytes that an unsynced write has overwritten. undo.old is nil if they were all zero.
 type undo struct {
 	off, n int64
 	old    []byte

@@ -184,7 +184,7 @@ type lockSet struct {
 	files sync.Map // the keys have the type *os.File
 }
 
-// contains reports whether f is one of the files, under any name.
+// contains reports whether f is one of the locked files in s, even if f was opened through a different path.
 func (s *lockSet) contains(f *os.File) bool {
 	info, err := f.Stat()
 	if err != nil {

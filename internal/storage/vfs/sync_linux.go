@@ -11,9 +11,8 @@ func datasync(f *os.File) error { return unix.Fdatasync(int(f.Fd())) }
 
 func allocate(f *os.File, off, n int64) error { return unix.Fallocate(int(f.Fd()), 0, off, n) }
 
-// disableCopyOnWrite makes Btrfs overwrite the allocated blocks of an empty file in place.
-// Otherwise, each write needs new blocks and fails on a full disk. Errors are ignored,
-// because the file is usable in both cases.
+// disableCopyOnWrite turns off copy-on-write for a file on Btrfs. The file must still be empty. With copy-on-write, even overwriting
+// needs new blocks, and so fails on a full disk. Errors are ignored, because the file stays usable.
 func disableCopyOnWrite(f *os.File) {
 	var s unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &s) != nil || uint32(s.Type) != unix.BTRFS_SUPER_MAGIC {

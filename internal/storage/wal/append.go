@@ -26,9 +26,8 @@ func (l *Log) Append(batches ...Batch) error {
 	if size == 0 || err != nil {
 		return err
 	}
-	// Leave some sectors of the segment unused, so that the log can still be truncated on a full disk. TruncateBefore needs one sector for
-	// its own write. A write that contains entries leaves more sectors unused: before these entries can be truncated, another write must
-	// record the position of a snapshot.
+	// Keep some sectors of the segment free, so that the log can still be truncated on a full disk. A truncation writes one sector.
+	// Keep more if this write adds entries: before these can be truncated, the log must also record a snapshot.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
 		spare = 4
@@ -114,8 +113,8 @@ func (l *Log) beginWrite(size, spare int64) error {
 	if err := preparer.failure(); err != nil {
 		return l.fail(err)
 	}
-	// Each write can contain one record of each of the kinds begin, base, snapshot, state and
-	// commit. This constant is their maximum total size in bytes.
+	// Besides the log entries, a write can contain five control records: begin, base, snapshot, state and commit. This constant is
+	// their maximum total size in bytes.
 	const fixed = 5 * maxRecordSize
 	// Request one sector more than the write needs, because checkLength expects an unwritten sector at the end of each segment.
 	sectors := (size+fixed)/payloadSize + 2
@@ -173,8 +172,8 @@ func (l *Log) commitWrite() error {
 	l.mu.Unlock()
 	l.baseMoved = false
 	l.end = endAt(e.segment, e.seq)
-	// If this write is in a new or enlarged segment, update the end record (DIR/end). Otherwise, Open could not detect the deletion of
-	// this segment, because the log would appear to end in the previous one.
+	// The file DIR/end records where the log ends. Update it if this write went to a new or enlarged segment. Without the update, Open
+	// would not notice if this segment were deleted: the log would seem to end in the previous one.
 	segmentRecorded := l.recorded.Segment == l.end.Segment && l.recorded.Size == l.end.Size
 	if !segmentRecorded {
 		if err := l.recordEnd(); err != nil {

@@ -55,9 +55,8 @@ func (l *Log) findCurrent(dir string) error {
 	return err
 }
 
-// AbandonDeleted reports whether the file of the current segment was deleted or moved. If so, it marks all segments as damaged, so that
-// later writes go to a new segment; see [Log.Check]. It also marks the empty segments that were created in advance, because these were
-// probably deleted too.
+// AbandonDeleted reports whether someone has deleted or moved the current segment file. If so, it marks all segments as damaged, so
+// that later writes go to a new file; see [Log.Check]. This includes the preallocated segments, because they were probably deleted too.
 func (l *Log) AbandonDeleted(dir string) bool {
 	if !errors.Is(l.findCurrent(dir), fs.ErrNotExist) {
 		return false
@@ -84,8 +83,8 @@ func (l *Log) Check(dir string, w io.Writer) error {
 		path := segmentPath(dir, seg.header.number)
 		err := l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
-			// Read the segment again, because faulty RAM can also cause a checksum error. Otherwise, a repair could replace an intact
-			// file with data from the faulty RAM.
+			// Confirm the damage with a second read. The checksum error may come from faulty RAM instead of the disk. A repair could
+			// then overwrite an intact file with corrupt data.
 			err = l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		}
 		if err == nil || !slices.Contains(l.inUse(), seg) {
@@ -102,9 +101,10 @@ func (l *Log) Check(dir string, w io.Writer) error {
 	return nil
 }
 
-// Overwritten reports whether the current segment file lacks a recent write, which happens if someone copies an older version over the
-// file. It reads only two samples: the oldest write since the previous call of Overwritten, and the start of the newest write. If a write
-// is missing, it marks the segment as damaged, so that later writes go to an intact segment; see [Log.Check].
+// Overwritten reports whether the current segment file has lost recent writes, for example because someone has copied an old file over
+// it. If so, the segment is marked as damaged and gets no further writes; see [Log.Check].
+//
+// Only two samples are checked: the first write since the previous call, and the newest write.
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {

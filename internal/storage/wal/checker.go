@@ -4,10 +4,10 @@ package wal
 // entry index (the type op).
 type writeChecker struct {
 	scanner *scanner
-	// The log contains the entries with an index greater than base and at most last. Both fields already reflect the records of the
-	// current write that have been checked so far.
+	// The log contains the entries with base < index <= last. Both bounds are updated as each record of the write is checked.
 	base, last uint64
-	// nextIndex and nextTerm are the position of the next entry. nextIndex is 0 if a position record must come first.
+	// nextIndex and nextTerm are the index and the term of the next log entry. nextIndex is 0 if they are unknown; a record that states
+	// them must then precede the entry.
 	nextIndex, nextTerm uint64
 	lastPending         bool   // last has changed, and no op contains it yet
 	lastLocation        int64  // as in segment
@@ -15,8 +15,8 @@ type writeChecker struct {
 	lowest, highest     uint64 // lowest and highest index in this write
 }
 
-// endEntries appends to ops the index change that records the new last entry of the log. It does nothing if no entries were added since
-// its previous call.
+// endEntries appends an operation to ops that sets the last index of the log. It does nothing if no entries were added since its
+// previous call.
 func (w *writeChecker) endEntries(ops []op) []op {
 	if w.lastPending {
 		ops = append(ops, op{kind: kindCommit, position: Position{Index: w.last}})

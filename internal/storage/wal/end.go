@@ -17,8 +17,8 @@ const (
 	endMagic = "concord\x00end\x00"
 )
 
-// endRecord is a lower bound for the end of a log. It describes a write that was durable before the record was written.
-// The fields are stored in this order.
+// endRecord identifies a write that is known to be durable. If the log ends before this write, data was lost. The fields are stored on
+// disk in this order.
 type endRecord struct {
 	Log     uint64 // log ID
 	Seq     uint64 // write number; 0 for a log without writes
@@ -35,7 +35,7 @@ func (r endRecord) encode() []byte {
 	return sector
 }
 
-// readEndRecord returns nil if the record is missing or invalid.
+// readEndRecord reads the file "end", which records how far the log reaches at least. It returns nil if the file is missing or invalid.
 func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
 	path := filepath.Join(dir, endName)
 	file, err := fsys.OpenFile(path, os.O_RDONLY)
@@ -105,8 +105,8 @@ func (f *recovery) checkEnd(record *endRecord) error {
 	return &CorruptError{File: f.segments[i].path, Offset: f.segments[i].used.Load() * sectorSize, Reason: missing}
 }
 
-// checkLength returns an error if the segment file has a length that the log never produces, which means that the file was shortened.
-// The check does not use the end record (the file DIR/end), so it also protects logs of releases that write no such file.
+// checkLength returns an error if the length of a segment file proves that the file was truncated. The file DIR/end also records where
+// the log ends, but some releases do not write it. This check therefore works without that file.
 func (f *recovery) checkLength(seg *segment) error {
 	length, err := seg.file.Size()
 	if err != nil {
@@ -115,8 +115,9 @@ func (f *recovery) checkLength(seg *segment) error {
 	if length < minSegmentSize || length%sectorSize != 0 {
 		return seg.shortened(fmt.Sprintf("no segment has %d bytes", length))
 	}
-	// A segment normally ends with an unwritten sector. The exception is a segment whose first write was so large that the file had to be
-	// extended. A crash can undo the extension, so the file can end in the middle of that write, or exactly at its end.
+	// An intact segment file normally ends with an unused sector, which the code below checks. Skip the check if the segment's first
+	// write may reach the end of the file. This can happen without damage: a very large first write grows the file, and a crash can
+	// restore the old size.
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1
@@ -138,7 +139,8 @@ func (s *segment) shortened(evidence string) error {
 	return &CorruptError{File: s.path, Offset: s.size, Reason: "the file was shortened: " + evidence}
 }
 
-// endAt returns the end record that states that the log reaches at least to write number seq. This write must be durable in seg.
+// endAt returns an [endRecord] which states that the log contains at least the writes up to number seq. That write must already be
+// durable in seg.
 func endAt(seg *segment, seq uint64) endRecord {
 	r := endRecord{Log: seg.header.log, Seq: seq, Segment: seg.header.number}
 	if seq > 0 { // only the sync of a write makes the size of a grown segment durable
@@ -175,7 +177,8 @@ func (l *Log) writeEndRecord() error {
 	return nil
 }
 
-// openEndFile opens the file of the end record if it is not open yet, or if another program has deleted or replaced it.
+// openEndFile ensures that l.endFile is open. This file records where the log ends. It is opened again if another program has deleted
+// or replaced it.
 func (l *Log) openEndFile() error {
 	path := filepath.Join(l.dir, endName)
 	if l.endFile != nil {
@@ -183,8 +186,8 @@ func (l *Log) openEndFile() error {
 			return err
 		}
 	}
-	// If the current segment was deleted or replaced, the directory may now contain a different log. Do not write the end record (the
-	// file that states where this log ends) in that case, because it would make the other log look damaged.
+	// Do not record where this log ends if its current segment file was deleted or replaced. The directory may now hold a different
+	// log. A wrong end position would make that log look damaged.
 	err := l.findFile(l.current.path, l.current.file)
 	if lostName(err) {
 		return nil

@@ -18,8 +18,8 @@ const (
 	version     = 1
 	sectorSize  = vfs.SectorSize
 	trailerSize = 8
-	// payloadSize is 504 = 3 × 168 bytes. For this length, hash/crc32 uses its fast CRC32C loop,
-	// which processes three blocks in parallel.
+	// payloadSize is the number of data bytes in a sector, 504. This size is fast for hash/crc32, whose CRC32C loop processes three
+	// blocks of 168 bytes in parallel.
 	payloadSize = sectorSize - trailerSize
 	magic       = "concord\x00log\x00"
 	// The sizes of the smallest and the largest accepted segment file, in bytes.
@@ -78,9 +78,8 @@ func mix(x uint64) uint64 {
 // writeKey returns the seed for the sector checksums of write number seq in a segment.
 func writeKey(segmentKey, seq uint64) uint64 { return mix(segmentKey + seq*0x9e3779b97f4a7c15) }
 
-// checksum returns the CRC32C of a sector's payload. Its start value depends on the
-// write, the position and the type of the sector. A sector that was written for another
-// position or write therefore fails the check.
+// checksum returns the CRC32C of a sector's payload. The CRC is seeded with the other arguments, which identify the log write, the
+// sector's position and its type. A stale or misplaced sector therefore fails the check.
 func checksum(payload []byte, key uint64, sector int64, typ byte) uint32 {
 	start := uint32(mix(key ^ uint64(sector)<<8 ^ uint64(typ)))
 	return crc32.Update(start, castagnoli, payload[:payloadSize])

@@ -132,8 +132,8 @@ func (x *entryIndex) term(i uint64) (uint64, error) {
 	return x.termRuns[k-1].term, nil
 }
 
-// countRemovable returns how many of the oldest segments can be removed if the log only
-// needs the entries from index first on. The last segment is never removed.
+// countRemovable returns how many of the oldest segments can be removed. All entries with index >= first must be kept. The last segment
+// is never removed.
 func (x *entryIndex) countRemovable(segs []*segment, first uint64) int {
 	n := 0
 	for n < len(segs)-1 {

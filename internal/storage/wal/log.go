@@ -26,7 +26,7 @@ type Log struct {
 	current   *segment // the last one of segments
 	err       error    // reason why the log accepts no writes; ErrNoSpace is temporary
 	baseMoved bool     // index.base has changed since the last base record
-	// failedAppend is the number of a write that failed because the disk was full, or 0.
+	// failedAppend is the sequence number of the log write that failed because the disk was full; 0 means none.
 	failedAppend uint64
 	// alreadyAppended is true if reopen has found that the failed write is nevertheless complete on disk. When the caller
 	// then repeats the Append, nothing is written.
@@ -101,9 +101,8 @@ func (l *Log) DiskSize() int64 {
 	return n
 }
 
-// DiskFull reports whether the disk is full. The log then accepts writes only until its
-// prepared segments and the reserve file are full. Meanwhile, the caller should reject
-// all requests that do not free space.
+// DiskFull reports whether the disk is full. The log can then write only into the space that it has preallocated: its prepared segments
+// and its reserve file. Meanwhile, the caller should reject all requests that do not free space.
 func (l *Log) DiskFull() bool { return l.AllocationError() != nil }
 
 // AllocationError returns the reason why DiskFull returns true, or nil if DiskFull returns false.
@@ -124,7 +123,8 @@ func (l *Log) RetryAllocation() { l.preparer.Load().retry() }
 // goroutine that calls Append may call it.
 func (l *Log) LastSyncDuration() time.Duration { return l.lastSync }
 
-// Close records the end of the log, unless the log has failed, and closes it. The next Open then reports any missing write.
+// Close closes the log. Unless the log has failed, Close first saves the position of the last write. The next Open uses this position
+// to detect lost writes.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.closed {

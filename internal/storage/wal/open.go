@@ -39,8 +39,7 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	}
 	l := &Log{fs: fs, dir: dir, options: o, readBuffers: make(chan []byte, pooledBuffers), index: f.index}
 	if f.lastUsed >= 0 {
-		// Compute the end record (which states where the log ends) before repair runs, because the record needs the size of the segment
-		// file, and repair can reduce segment.size.
+		// Call endAt before f.repair. endAt needs the real size of the segment file, and f.repair can reduce segment.size.
 		l.end = endAt(f.segments[f.lastUsed], f.seq)
 	}
 	if err := f.repair(); err != nil {
@@ -60,8 +59,8 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	l.current = l.segments[len(l.segments)-1]
 	l.encoder.seq = f.seq
 	l.encoder.chain = f.chain
-	// Write the end record only now, after repair has made the last write durable. Otherwise, a power failure could lose the write
-	// that the record names, and the next Open would report damage.
+	// Record where the log ends. This must come after repair(), which makes the last write durable. Otherwise, a power failure could
+	// leave the log shorter than recorded, and the next Open would report damage.
 	if err := l.recordEnd(); err != nil {
 		return nil, errors.Join(err, l.closeFiles(l.segments))
 	}
@@ -70,13 +69,11 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	return l, nil
 }
 
-// repair makes the last write durable and then removes leftover files. The order is
-// important: Open may have read the last write from the page cache only, and this write
-// may be the reason why the files are obsolete.
+// repair syncs the last complete log write, and then removes obsolete files. The order matters: the files may be needed until that
+// write is durable.
 //
-// An incomplete write after it remains on disk, and the log continues in the next
-// segment. If zeros overwrote it and their sync failed, the old sectors could reappear
-// after a power failure and look like damage.
+// A torn write stays on disk, and the log continues in the next segment. Erasing it would be unsafe: after a failed sync and a power
+// failure, its sectors could reappear and look like damage.
 func (f *recovery) repair() error {
 	if f.seq > 0 {
 		if err := f.persistLastWrite(); err != nil {
@@ -101,8 +98,8 @@ func (f *recovery) repair() error {
 	return nil
 }
 
-// persistLastWrite makes the last complete write durable. On a full copy-on-write file system, even overwriting needs
-// space, which it gets by removing the reserve file.
+// persistLastWrite makes the last complete write durable by writing it again. On a copy-on-write file system, this needs free space. If
+// the disk is full, persistLastWrite deletes the file that reserves disk space, and retries.
 func (f *recovery) persistLastWrite() error {
 	err := f.rewriteLastWrite(f.newBuffer())
 	if !vfs.IsNoSpace(err) || !f.hasReserve {

@@ -20,8 +20,8 @@ const (
 	// zeroStep is the number of bytes between two syncs while a new segment is filled with zeros.
 	// Larger steps would delay the syncs of Append.
 	zeroStep = 512 << 10
-	// zeroLead is the number of bytes at the start of a new segment that are filled with zeros
-	// without delay. The method throttle delays the remaining zeros.
+	// zeroLead is the number of bytes of a new segment that are filled with zeros at full speed. The rest is filled at a limited rate;
+	// see [preparer.throttle].
 	zeroLead = 1 << 20
 	// New segments are not filled with zeros while the average size of a write is at least
 	// largeWrite bytes. The zeros make such large writes only slightly faster, and writing them
@@ -62,8 +62,8 @@ type preparer struct {
 
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
-	// zeroAt is a fill level of the current segment, as a fraction of its size. Until the current segment is fuller than this, the method
-	// throttle delays writing more zeros to the next segment.
+	// zeroAt is a fraction of the current segment's size. Filling the next segment with zeros pauses until more than this fraction is
+	// used; see [preparer.throttle].
 	zeroAt float64
 }
 
@@ -234,11 +234,11 @@ func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err err
 	return p.publish(f, path, size)
 }
 
-// smallSize returns the size of an emergency segment, by default 1 MiB. The log creates such a segment when the disk is full and there is
-// no reserve file.
+// smallSize returns the size of an emergency segment, by default 1 MiB. The log uses this size if the disk is full and no reserved
+// space is left.
 //
-// Every allocation also leaves this many bytes free on the disk, because file systems with quotas need free space even to overwrite
-// allocated blocks.
+// The log also leaves this much disk space free whenever it allocates a file. File systems with quotas need free space even to
+// overwrite data.
 func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize*sectorSize, minSegmentSize)
 }
@@ -285,9 +285,8 @@ func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error
 	return newSegment(head, name, f, size), nil
 }
 
-// writeZeros fills a new segment file with zeros, because writes to initialized blocks are faster
-// than writes to blocks that are only allocated. If hasOldData is false, it may skip
-// the zeros to save time.
+// writeZeros fills a segment file with zeros. This speeds up later writes, because the disk blocks are then initialized. It stops early
+// if a caller is waiting or the log's writes are large. It never skips zeros that must erase old data (hasOldData).
 func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 	zeros := make([]byte, min(zeroStep, size))
 	for off := int64(0); off < size; off += int64(len(zeros)) {
@@ -339,8 +338,8 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	return p.urgent > 0 || p.averageWrite >= largeWrite, nil
 }
 
-// canWait reports whether filling the next segment with zeros can be delayed, because the current segment is still empty enough. The
-// caller holds mu.
+// canWait reports whether the current segment has so much free space that the next one need not be filled with zeros yet. The caller
+// holds mu.
 func (p *preparer) canWait() bool {
 	return p.currentSize > 0 && float64(p.currentUsed)/float64(p.currentSize) <= p.zeroAt
 }
@@ -399,8 +398,8 @@ func (p *preparer) popReady() *segment {
 	return seg
 }
 
-// prepareNow creates the next segment immediately. If the disk is full, it converts the reserve
-// file into a segment. If that is not possible, it creates a segment of smallSize bytes.
+// prepareNow creates the next segment file immediately. On a full disk, it uses the file that reserves space for this case. If that
+// fails too, it creates a segment of only smallSize bytes.
 func (p *preparer) prepareNow() (*segment, error) {
 	p.lockUrgent()
 	defer p.unlockUrgent()
@@ -427,9 +426,8 @@ func (p *preparer) prepareNow() (*segment, error) {
 	return p.makeSegment("", p.smallSize())
 }
 
-// lockUrgent locks fileMu for a caller that needs the lock quickly. The method throttle can wait
-// for a long time while fileMu is held, so lockUrgent disables this waiting until unlockUrgent is
-// called.
+// lockUrgent locks fileMu with priority. The current holder of fileMu may be in a long pause in p.throttle. lockUrgent ends that pause,
+// and prevents new ones until unlockUrgent is called.
 func (p *preparer) lockUrgent() {
 	p.mu.Lock()
 	p.urgent++
@@ -499,8 +497,8 @@ func (p *preparer) removeFiles(segs []*segment) error {
 	return nil
 }
 
-// wantsToRecycle reports whether the file of an obsolete segment is useful as the next segment. Reusing a file requires
-// filling it with zeros, which the log omits in synchronous mode and during large writes. The caller holds mu.
+// wantsToRecycle reports whether the file of the obsolete segment seg should be reused for the next segment. Reuse requires filling the
+// file with zeros. The log skips this work if Options.Synchronous is set or the average write is large. The caller holds mu.
 func (p *preparer) wantsToRecycle(seg *segment) bool {
 	writesZeros := !p.options.Synchronous && p.averageWrite < largeWrite
 	return writesZeros && p.recycled == "" && seg.size == p.nextSize

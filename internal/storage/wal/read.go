@@ -100,7 +100,7 @@ type collector struct {
 	arena     []byte // unused rest of the buffer for the data of small entries
 }
 
-// read reads the entries of part and collects those with an index >= lo.
+// read scans the given range of a segment file, and collects the log entries with an index >= lo.
 func (c *collector) read(part segmentRange, lo uint64, buf []byte) error {
 	s := newScanner(part.segment, buf)
 	s.chainUnknown = true
@@ -135,7 +135,7 @@ func (c *collector) read(part segmentRange, lo uint64, buf []byte) error {
 	return nil
 }
 
-// readEntry reads the data of e and collects e. It skips the data if e precedes the index lo.
+// readEntry reads the data of the log entry e from s, and appends e to c.entries. It skips an entry whose index is below lo.
 func (c *collector) readEntry(s *scanner, e Entry, lo uint64) error {
 	if e.Index < lo {
 		return s.asCorrupt(s.skip())

@@ -50,8 +50,8 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	f := &recovery{fs: fsys, dir: dir, lastUsed: -1, lastTouched: -1}
 	f.index.oldestSegment = 1
 	f.index.lowestFound = 1
-	// The end record is read before the segments. If a running member appends meanwhile, a record that is read later could
-	// name a write that the scan has missed.
+	// The file "end" records how far the log reaches. Read it before scanning the segments, because a running member may append
+	// meanwhile. If it were read afterwards, it could name a write that the scan has not seen.
 	record, err := readEndRecord(fsys, dir)
 	if err != nil {
 		return f, err
@@ -60,8 +60,8 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	if err != nil {
 		return f, err
 	}
-	// An end record without any segment means that segments were lost. A crash cannot cause this state, because Open creates the first
-	// segment before the end record.
+	// If the file "end" exists but no segment does, the segments were lost. A crash cannot cause this, because Open creates the first
+	// segment before that file.
 	if len(numbers) == 0 && f.hasEndFile {
 		return f, &CorruptError{File: filepath.Join(dir, endName), Reason: "all segments of the log are lost"}
 	}
@@ -80,7 +80,8 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	return f, f.checkEnd(record)
 }
 
-// openSegments opens the segments with these numbers, and checks that their headers belong to these names and to one log.
+// openSegments opens the segment files with the given numbers. It checks that the number in each header matches the file name, and that
+// all segments belong to the same log.
 func (f *recovery) openSegments(numbers []uint64, flag int) error {
 	for _, n := range numbers {
 		seg, err := openSegment(f.fs, segmentPath(f.dir, n), flag)
@@ -126,8 +127,8 @@ func (f *recovery) listSegments() ([]uint64, error) {
 		}
 	}
 	slices.Sort(numbers)
-	// A gap in the segment numbers does not prove damage, because a power failure can bring back some of the removed obsolete
-	// segments, but not others.
+	// Use only the segments after the last gap in the numbers. A gap does not prove damage: a power failure can undo the deletion of
+	// some old segments.
 	afterGap := max(len(numbers)-1, 0)
 	for afterGap > 0 && numbers[afterGap-1]+1 == numbers[afterGap] {
 		afterGap--
@@ -233,9 +234,9 @@ func (f *recovery) readSegment(seg *segment, buf []byte) error {
 	}
 }
 
-// checkTail checks the sectors after the last complete write, number N. They may contain only zeros, or parts of write N+1, which a crash
-// may have interrupted. Any other data is an error. A sector of a later write proves that write N+1 was once complete and acknowledged.
-// Without this check, the loss of sectors of write N+1 would silently shorten the log.
+// checkTail detects lost sectors that would otherwise silently shorten the log. If write N is the last complete write, only zeros and
+// parts of an interrupted write N+1 may follow it. Anything else is an error. For example, a sector of write N+2 proves that write N+1
+// was acknowledged and later damaged.
 func (f *recovery) checkTail(buf []byte) error {
 	for i := f.lastUsed; i < len(f.segments); i++ {
 		seg := f.segments[i]

@@ -20,7 +20,8 @@ func (p *preparer) makeReserve() error {
 	return nil
 }
 
-// allocateReserve durably creates the reserve file. After an error, it removes the incomplete file.
+// allocateReserve creates and syncs the reserve file, which holds spare space for the log in case the disk becomes full. After an
+// error, it removes the incomplete file.
 func (p *preparer) allocateReserve() error {
 	path := filepath.Join(p.dir, reserveName)
 	f, err := p.fs.OpenFile(path, os.O_RDWR|os.O_CREATE)
@@ -41,8 +42,8 @@ func (p *preparer) allocateReserve() error {
 	return nil
 }
 
-// useReserve turns the reserve file into the next segment. This can fail for lack of space on a
-// copy-on-write file system or with a quota. useReserve then removes the file to free its space.
+// useReserve turns the preallocated spare file into the next log segment. With copy-on-write or a disk quota, even this can fail for
+// lack of space. useReserve then deletes the file to free its space.
 func (p *preparer) useReserve() (*segment, error) {
 	path := filepath.Join(p.dir, reserveName)
 	f, err := p.fs.OpenFile(path, os.O_RDWR)
@@ -62,8 +63,8 @@ func (p *preparer) useReserve() (*segment, error) {
 	return seg, err
 }
 
-// publishReserve turns the open reserve file into a segment. A crash can have interrupted the allocation of the file, so
-// publishReserve first extends it to its full size. Otherwise, Open would report the segment as shortened.
+// publishReserve turns the file that reserves disk space into a log segment. It first extends the file to its full size, because a
+// crash may have interrupted the allocation. Otherwise, Open would report the segment as shortened.
 func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
 	size := max(p.options.Reserve, minSegmentSize)
 	allocated, err := f.Size()

@@ -26,7 +26,8 @@ func EntriesAfter(fs vfs.FS, dir string, start Position) ([]Entry, error) {
 	return s.entries, nil
 }
 
-// salvage collects the entries after start from the intact writes of a log.
+// salvage collects the entries that can still be read from a damaged log. It uses only intact writes, and only entries after the
+// position in the field start.
 type salvage struct {
 	start   Position
 	entries []Entry
@@ -34,15 +35,14 @@ type salvage struct {
 
 	logID uint64 // of the first readable segment
 	chain uint64 // after the last intact write
-	// inSync is true if the log is known to have ended with the last collected entry after the last intact write. The next entry that the
-	// scan finds then directly follows that entry. If no entry was collected yet, the position s.start takes its place.
+	// inSync is true if the next entry in the file is known to continue s.entries without a gap. While s.entries is empty, that entry
+	// must follow s.start. Skipping a damaged write, for example, sets inSync to false.
 	inSync bool
-	// logCommit is the highest commit index in an intact write.
+	// logCommit is the highest commit index found in the undamaged parts of the log.
 	logCommit uint64
-	// committed is the number of elements at the start of entries that are known to be committed.
+	// committed counts the collected entries that are known to be committed. These are entries[:committed].
 	committed uint64
-	// replacedStart is true while the log is known to contain an entry with the index start.Index, but with a
-	// different term than start.
+	// replacedStart is true while the log conflicts with the start position: its entry at start.Index has a term other than start.Term.
 	replacedStart bool
 }
 
@@ -161,8 +161,8 @@ func (s *salvage) add(r intactRecord) {
 	case r.kind == kindState:
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
-		// A snapshot record with the position s.start proves that the log contained the entry at this position. The next entry in the
-		// log therefore directly follows s.start, whichever term it has.
+		// Only entries that continue the log from s.start may be recovered. A snapshot record at s.start proves that this log contained
+		// the entry s.start. So accept the next entry, whatever its term.
 		if isStart && len(s.entries) == 0 {
 			s.inSync = true
 		}
@@ -181,8 +181,8 @@ func (s *salvage) add(r intactRecord) {
 	}
 }
 
-// addReset handles a log record that has reset the log to a snapshot. The argument at is the position of that snapshot, which is after
-// s.start. addReset drops the collected entries that the reset has removed, or that conflict with the snapshot.
+// addReset handles a log record that says that a snapshot has replaced the log. It drops the collected entries that come after the
+// snapshot or conflict with it. The argument is the snapshot's index and term; it must be after s.start.
 func (s *salvage) addReset(at Entry) {
 	count := at.Index - s.start.Index
 	s.inSync = false
@@ -219,9 +219,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// Collect the entry e only if it certainly follows the last collected entry. If the scan has skipped damaged writes, one of them may
-	// have replaced that collected entry. No such replacement is possible if both entries have the same term, or if the collected entry
-	// was committed.
+	// The scan may have skipped a damaged write that replaced the entry before e. Append e only if that is ruled out. It is ruled out
+	// if the previous entry is committed, or has the same term as e.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

@@ -80,7 +80,7 @@ func (s *scanner) loadSector(number int64) error {
 	return nil
 }
 
-// expectWrite makes the scanner accept only sectors of write seq.
+// expectWrite makes the scanner accept only the sectors that belong to the log write with the given sequence number.
 func (s *scanner) expectWrite(seq uint64) {
 	s.seq = seq
 	s.key = writeKey(s.segment.header.key, seq)
@@ -142,7 +142,8 @@ func (s *scanner) skip() error {
 	return nil
 }
 
-// record is a decoded log record. It excludes the data of an entry, which the scanner reads next.
+// record is a decoded record of the write-ahead log. For a Raft entry, it contains only the header; the scanner reads the data
+// separately.
 type record struct {
 	kind      byte
 	offset    int64 // in the payload of the segment
@@ -153,7 +154,7 @@ type record struct {
 // position returns the index and the term in a base, reset, position or snapshot record.
 func (r *record) position() Position { return Position{Index: r.numbers[0], Term: r.numbers[1]} }
 
-// oldestSegment returns the number of the first needed segment in a base record.
+// oldestSegment returns the number of the oldest segment that the log still needs. r must be a record of kindBase.
 func (r *record) oldestSegment() uint64 { return r.numbers[2] }
 
 // lastIndex returns the index of the log's last entry, as stored in a record of kindBase.
@@ -167,7 +168,7 @@ func (r *record) state() State {
 // writeNumber returns the number of the write in a begin record.
 func (r *record) writeNumber() uint64 { return r.numbers[0] }
 
-// sectorCount returns the number of sectors of the write in a commit record.
+// sectorCount returns the length, in sectors, of the write that ends with the commit record r.
 func (r *record) sectorCount() uint64 { return r.numbers[0] }
 
 // chain returns the running hash of all earlier sectors of the log, as stored in a record of kindBegin or kindCommit.
@@ -231,9 +232,8 @@ func (s *scanner) checkCommit(r record, chainBefore uint64) error {
 	return nil
 }
 
-// readWrite reads the records of the next write in the segment. It appends to ops the changes that
-// these records cause in the index x. It returns errUnwritten if the write is missing or
-// incomplete.
+// readWrite reads the next batch of records that were written to the segment together. It appends the resulting updates of the entry
+// index to ops. It returns errUnwritten if the batch is missing or incomplete.
 func (s *scanner) readWrite(x *entryIndex, ops []op, chainKnown bool) ([]op, error) {
 	r, err := s.nextRecord()
 	if err != nil {

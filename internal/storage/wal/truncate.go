@@ -32,8 +32,9 @@ func TruncateDamaged(fs vfs.FS, dir string) (first *CorruptError, err error) {
 	}
 }
 
-// removeDamage always changes at least one file, which guarantees that the loop in TruncateDamaged terminates. It removes the end
-// record last, because without that record, a log whose truncation was interrupted could look intact.
+// removeDamage cuts off the damaged part of the log. It always changes a file, so the loop in TruncateDamaged terminates.
+//
+// The file that records the end of the log is removed last. Without that file, a partly truncated log could look intact.
 func (f *recovery) removeDamage(damage *CorruptError) error {
 	endPath := filepath.Join(f.dir, endName)
 	if damage.File != endPath {
@@ -59,8 +60,7 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	keep := uint64(0) // last segment to retain
 	damaged, _ := parseSegmentName(filepath.Base(damage.File))
 	writesWereRead := f.lastUsed >= 0
-	// If the damage is that the first segment of the log is missing, the start of the log is lost, and the writes in the later segments
-	// cannot be kept either.
+	// Check that the log's first segment file exists. Without it, the later segments are useless, and no part of the log can be kept.
 	hasBeginning := writesWereRead && damaged >= f.segments[0].header.number
 	switch {
 	case hasBeginning && f.segments[f.lastUsed].hasWrites():
@@ -82,8 +82,8 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	return f.fs.SyncDir(f.dir)
 }
 
-// clearTail durably replaces everything after the last complete write by a few unwritten sectors. checkLength requires
-// that a segment ends with such a sector.
+// clearTail cuts the segment off after its last complete write, appends a few zeroed sectors, and syncs the file. The zeros are needed
+// because checkLength expects an unwritten sector at the end.
 func (s *segment) clearTail() error {
 	end := s.used.Load() * sectorSize
 	if err := s.file.Truncate(end); err != nil {

@@ -27,9 +27,8 @@ type Batch struct {
 	Entries []Entry
 	// State replaces the stored hard state of Raft. The zero State changes nothing.
 	State State
-	// Snapshot is the position of the last entry that a snapshot on disk includes. The zero
-	// Position changes nothing. Unless Reset is set, the index must be at least FirstIndex()-1 and
-	// at most the index of the last entry.
+	// Snapshot tells the log that a snapshot on disk covers the entries up to this position. The zero Position means no change. The
+	// index must be between FirstIndex()-1 and the last entry, unless the field Reset is true.
 	Snapshot Position
 	// Reset removes all existing entries before Entries are added. Reset requires
 	// Snapshot: the next entry follows the position of that snapshot.

@@ -10,8 +10,8 @@ import (
 // aclAttribute is the extended attribute that contains the access control list of a file; see acl(5).
 const aclAttribute = "system.posix_acl_access"
 
-// copyACL gives f the access control list of the file at path. With such a list, the group bits of the mode are only
-// an upper limit, so a copy of the mode alone would give the group more permissions than it had.
+// copyACL copies the access control list (ACL) of the file at path to f. Copying only the mode could give the group more permissions.
+// With an ACL, the mode's group bits are an upper limit, not the group's real permissions.
 func copyACL(path string, f *os.File) error {
 	absent := func(err error) bool { return errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) }
 	acl := make([]byte, 64<<10) // the maximum size of an attribute; see xattr(7)

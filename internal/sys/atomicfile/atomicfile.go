@@ -18,8 +18,8 @@ import (
 type Options struct {
 	// Access is the mode and the owner of the written file. By default, only the current user can read the file.
 	Access Access
-	// Suffix, if set, gives the temporary file a fixed name: the path of the target plus Suffix. The next attempt then deletes
-	// a file that a crash has left. By default, the name is hidden and random, and patterns such as *.conf do not match it.
+	// Suffix gives the temporary file a fixed name: the target path plus Suffix. If a crash leaves this file behind, the next write
+	// deletes it. Without Suffix, the temporary file has a hidden, random name, which patterns such as *.conf do not match.
 	Suffix string
 	// NoSync omits the fsync calls. Use it for a file that need not survive a power failure, because it is written again after each boot.
 	NoSync bool

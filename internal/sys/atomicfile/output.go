@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// Output is a file for another program, which is replaced only if its content changes.
+// Output is a generated file that another program reads. The file is rewritten only if its content changes.
 type Output struct {
 	// Path is the path of the file. If it is a symbolic link, the target of the link is replaced.
 	Path string
@@ -58,8 +58,9 @@ func (o Output) Target() (string, fs.FileInfo, error) {
 	return "", nil, fmt.Errorf("%s is not a regular file", o.Path)
 }
 
-// Replace gives the file the content data, and reports whether the content has changed. Before a change, it
-// calls accept with the path of a complete new file in the same directory. After an error, the old file remains.
+// Replace atomically writes data to the file, and reports whether the content has changed. New content first goes to a temporary file
+// in the same directory. The callback accept gets the path of that file, and can reject it with an error. After any error, the old file
+// remains.
 func (o Output) Replace(data []byte, accept func(path string) error) (changed bool, _ error) {
 	path, old, err := o.Target()
 	if err != nil {

@@ -49,7 +49,7 @@ func New(log *slog.Logger) *Tracker { return &Tracker{log: log, failures: map[st
 
 type key struct{}
 
-// NewContext returns the context for the tasks that report to t.
+// NewContext returns a context that carries t. Tasks that run with this context report their attempts to t.
 func NewContext(ctx context.Context, t *Tracker) context.Context {
 	return context.WithValue(ctx, key{}, t)
 }

@@ -18,37 +18,39 @@ type Options struct {
 	// Grace is the time from SIGTERM to SIGKILL when [Run] terminates the program because the context has ended; 0 means 5 seconds. It
 	// does not apply if the user stops the program with a signal.
 	Grace time.Duration
-	// Deadline, if not nil, returns the latest time for SIGKILL; it has priority over Grace. The
-	// result may increase until the context ends. A guard process enforces the deadline while this
-	// process is suspended, and kills the program and its descendants if this process is killed.
+	// Deadline is optional. It returns the time by which the child must be killed, even if Grace is not over. It may return a later
+	// time on each call, until Run's context ends.
+	//
+	// A helper process, the guard, enforces the deadline even while this process is suspended. If this process is killed, the guard
+	// kills the child and its descendants.
 	Deadline func() time.Time
 	// WholeGroup makes Run wait for all processes in the program's process group, even after the program has exited normally. Without it,
 	// these background processes keep running after Run has returned.
 	WholeGroup bool
-	// CleanAfterFailure makes Run end the descendants of a program that has failed. They could otherwise keep network ports that the next
-	// program needs.
+	// CleanAfterFailure makes Run terminate the descendants of the child process if the child has failed. They could otherwise still
+	// occupy network ports when the next child starts.
 	CleanAfterFailure bool
 	// OnStart, if not nil, is called in the goroutine of Run after the program has started. It must not block.
 	OnStart func()
-	// OnRemaining is called if the process group still runs one second after the end of the program. The default writes
-	// a line to the standard error of the program.
+	// OnRemaining is called if the child has exited, but other processes of its group still run a second later. The default writes a
+	// line to the child's standard error.
 	OnRemaining func()
 	// Interrupted is an optional context that ends when this process receives a signal such as
 	// SIGINT. If this context ends before the program has started, Run does not start the program.
 	// After the program has started, Run forwards signals to it.
 	Interrupted context.Context
-	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT to the
-	// program. Setting BeforeStop also changes the receiver of Ctrl-C: this process receives it
-	// instead of the program, until the program first reads from the terminal.
+	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT to the child process. With BeforeStop, the
+	// terminal sends Ctrl-C to the parent process. But once the child reads from the terminal, the child receives Ctrl-C directly.
 	BeforeStop func()
-	// OnStopping, if not nil, is called once before Run stops the process group at the user's request. Unlike BeforeStop, it is also called
-	// if the program has ended because of another forwarded signal, or a signal from its terminal. It is not called on Windows.
+	// OnStopping, if not nil, is called once before Run stops the child's process group at the user's request. Unlike BeforeStop, it is
+	// not limited to SIGINT, SIGTERM and SIGQUIT. Any signal that ends the child counts, if Run has forwarded it or the terminal has
+	// sent it. OnStopping is not called on Windows.
 	OnStopping func()
-	// Finish, if not nil, is called instead of forwarding the first SIGINT or SIGTERM, so that the program can finish its work. It runs in
-	// another goroutine, and has an effect only if BeforeStop is set too.
+	// Finish, if not nil, lets the child process finish its work after the first SIGINT or SIGTERM. Run does not forward that signal,
+	// but calls Finish in another goroutine. Finish has no effect unless BeforeStop is set too.
 	Finish func()
-	// Reloads is for programs that handle SIGHUP and SIGQUIT themselves, such as a server that reloads its configuration. If it is true,
-	// these signals do not end the context of [NotifyContext] while the program runs.
+	// Reloads means that the child process handles SIGHUP and SIGQUIT itself, for example to reload its configuration. While the child
+	// runs, these signals do not cancel the context that [NotifyContext] returns.
 	Reloads bool
 	// Signals is an optional channel. Run sends each signal from it to the program, but not to the program's children.
 	Signals <-chan os.Signal
@@ -61,8 +63,8 @@ type Status struct {
 	// Code is the exit code as a shell reports it: 128 plus the signal number if a signal ended the
 	// program, 127 if the program was not found, and 126 if it could not be executed.
 	Code int
-	// KeyPressed is true if the program controlled the terminal, and its exit code indicates Ctrl-C or Ctrl-\. The exit code is the
-	// only evidence, because the terminal sends the signal of such a key only to the program, not to this process.
+	// KeyPressed is true if the user seems to have ended the child process with Ctrl-C or Ctrl-\. This is inferred from the exit code.
+	// While the child controls the terminal, its parent does not receive these signals.
 	KeyPressed bool
 
 	keyboard syscall.Signal // SIGINT or SIGQUIT if a key of the terminal ended the program; otherwise 0
@@ -103,8 +105,8 @@ func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	return run(ctx, cmd, o)
 }
 
-// RunHelper runs a short command, also while [Run] runs a program. The command has no terminal, and receives no forwarded
-// signals. Its process group and the descendants of that group are killed when the command or ctx ends.
+// RunHelper runs a short command. It may be called while [Run] is active. The command gets no terminal and no forwarded signals. When
+// the command exits or ctx ends, its process group and all descendants are killed.
 func RunHelper(ctx context.Context, cmd *exec.Cmd) (Status, error) { return runHelper(ctx, cmd) }
 
 // Prepare performs the one-time initialization of [Run], so that Run starts and returns faster.

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Raise ends this process if Ctrl-C or Ctrl-\ ended the program. Otherwise, it does nothing. The
-// signal also interrupts a shell script that started this process, as if the script had started the
-// program directly. Call Raise immediately before this process exits with s.Code.
+// Raise terminates this process with the same signal if Ctrl-C or Ctrl-\ has killed the child process. A calling shell script is then
+// interrupted as if it had run the child directly. In all other cases, Raise does nothing. Call it immediately before exiting with
+// s.Code.
 func (s Status) Raise() {
 	if s.keyboard == 0 {
 		return
@@ -33,7 +33,8 @@ func (s Status) Raise() {
 // case, [signal.Reset] makes the process ignore SIGINT again.
 var startedIgnoringInterrupt = signal.Ignored(syscall.SIGINT)
 
-// exitBy ends this process with the signal s, or else with the exit code that shells report for s.
+// exitBy terminates this process by sending it the signal s. If that is not possible, it exits with the code 128+s, which shells report
+// for that signal.
 func exitBy(s syscall.Signal) {
 	// Do not raise SIGQUIT, because Go would print the stacks of all goroutines. Do not raise any signal as PID 1, because that process
 	// cannot end itself with a signal.
@@ -46,11 +47,12 @@ func exitBy(s syscall.Signal) {
 	os.Exit(128 + int(s))
 }
 
-// blockedOutputTime is how long an interrupted command waits for the reader of its output.
+// blockedOutputTime is how long stdout or stderr may stay blocked after a signal has interrupted a command. The process then exits.
 const blockedOutputTime = time.Second
 
-// exitIfOutputBlocks is called after the signal s has interrupted a command. It ends this process with s if standard output or standard
-// error stays blocked while no child program runs, because the command would otherwise hang in its write. It returns when ctx ends.
+// exitIfOutputBlocks keeps a command from hanging in a write after the signal s has interrupted it. If stdout or stderr stays blocked
+// for blockedOutputTime, this process is terminated with s. Time in which a child process runs does not count. The function returns
+// when ctx ends.
 func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 	ticker := time.NewTicker(blockedOutputTime / 10)
 	defer ticker.Stop()

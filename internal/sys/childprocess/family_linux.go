@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inheritedChildren reports whether this process had children before its first program, for example after
-// 'helper & exec concord' in a script.
+// inheritedChildren reports whether this process already had child processes before it started one itself. For example, the shell
+// command 'helper & exec concord' makes helper a child of concord.
 var inheritedChildren = sync.OnceValue(reapChildren)
 
 // adoptOrphans makes this process the parent of all orphans among its descendants, so that it can still find the program's descendants (the
@@ -39,11 +39,10 @@ func (f *family) adoptOrphans(guarded bool) {
 	}
 }
 
-// members returns the processes of the child program and its descendants, or false if /proc is not available.
+// members returns the child process and its descendants, or false if /proc is not available.
 //
-// It omits zombies, because in many containers no process reaps orphans, so they would never disappear. It does include a zombie child
-// of this process, which is reaped soon. That child may have started another process after /proc was listed, so the caller must look
-// again.
+// It omits zombies, because many containers never reap them. But it includes this process's own zombie children, which are reaped soon.
+// They may have forked during the scan of /proc, so the caller must scan again.
 func (f *family) members() ([]processInfo, bool) {
 	all, ok := listProcesses()
 	self := os.Getpid()
@@ -51,12 +50,12 @@ func (f *family) members() ([]processInfo, bool) {
 		return p.group == f.group || f.unrelated != nil && p.parent == self && !f.unrelated[p.group] || p.hasVariable(f.marker)
 	})
 	return slices.DeleteFunc(members, func(p processInfo) bool {
-		// Ignore a daemon of another user: this process may not kill it, and would wait for it forever.
+		// Ignore daemons of other users. This process has no permission to kill them, so it would wait forever for their exit.
 		return p.zombie && p.parent != self || p.group != f.group && syscall.Kill(p.id, 0) != nil
 	}), ok
 }
 
-// others returns the descendants of the program that are outside the program's process group.
+// others returns the descendants of the child process that have left its process group.
 func (f *family) others() (pids []int) {
 	members, _ := f.members()
 	for _, p := range members {
@@ -80,8 +79,8 @@ func (f *family) allEnded() bool {
 	return ok && len(members) == 0 || !ok && f.groupEmpty()
 }
 
-// hidesSuspension reports whether a process in the program's process group is suspended, while the program itself ignores or catches
-// SIGTTIN and so keeps running. wait4(2) does not report this case, because it reports only the children of this process.
+// hidesSuspension reports whether a process in the child's process group is suspended without wait4(2) reporting it. This happens if
+// the child ignores or catches SIGTTIN. The signal then suspends only the group's other processes, which wait4 does not see.
 func (f *family) hidesSuspension() bool {
 	if program, ok := readProcess(strconv.Itoa(f.group)); !ok || !program.handlesTTIN {
 		return false

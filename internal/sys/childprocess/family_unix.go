@@ -7,18 +7,18 @@ import (
 	"syscall"
 )
 
-// noGroup is the process group of a program that has not started. No process has this number, whereas
-// 0 would select the caller's own group.
+// noGroup is a placeholder for the process group ID until the child process has started. No real group has this ID. 0 would be unsafe,
+// because it means the group of this process.
 const noGroup = math.MaxInt32
 
 // family identifies a program and its descendants.
 type family struct {
 	group int // the process group; also the process ID of the program
-	// marker is an environment variable (NAME=VALUE) that only the program and its descendants have, or "".
+	// marker is an environment variable (NAME=VALUE) that identifies the child process and its descendants. No other process has it. It
+	// can be empty.
 	marker string
-	// unrelated contains the process groups of this process's children that have nothing to do with the child program. All other
-	// children of this process, such as adopted orphans, count as descendants of the program. If unrelated is nil, being a child of
-	// this process does not make a process count as a descendant.
+	// unrelated lists the process groups that do not belong to this family. Any other child of this process counts as an orphan that
+	// was adopted from the family. If the map is nil, children are not counted in this way.
 	unrelated map[int]bool
 }
 

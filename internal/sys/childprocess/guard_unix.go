@@ -19,8 +19,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guard is a second process that kills the program and its descendants if this process cannot, because this process was killed, has crashed
-// or is suspended. The guard reads the process group and the deadline from a pipe. It acts when the deadline passes or the pipe is closed.
+// guard is a watchdog process that kills the child process and its descendants. It is needed if this process is killed, crashes or is
+// suspended.
+//
+// The guard reads the child's process group and a deadline from a pipe. It kills them when the deadline passes or the pipe is closed.
 type guard struct {
 	cmd  *exec.Cmd
 	pipe int // non-blocking, so that a suspended guard cannot block Run
@@ -28,25 +30,31 @@ type guard struct {
 }
 
 const (
-	// markerVariable is the name of an environment variable of the guard process. Its value is family.marker, by which the guard recognizes
-	// the descendants of the program that it must kill.
+	// markerVariable is the environment variable that passes family.marker to the guard process. The guard uses this marker to
+	// recognize the processes that it must kill.
 	markerVariable = "MARKER"
-	// messageSize is the size in bytes of a message to the guard, which contains the process group and the deadline. A write of
-	// this size to a pipe is atomic.
+	// messageSize is the size in bytes of a message to the guard process, which kills a process group at a deadline. The message
+	// contains that group and deadline. It is small enough for an atomic write to a pipe.
 	messageSize = 16
-	// guardPrecision is the maximum time by which the guard process may kill the program before the deadline.
+	// guardPrecision is the timing tolerance of the guard process, which kills the child process at a deadline. The guard may act this
+	// much too early.
 	guardPrecision = time.Millisecond
 )
 
-// guardArgs are the arguments of a guard. They omit the name of the executable, so that a command such as pkill -f does not
-// kill both processes. A test binary that does not call [RunGuard] rejects the flag --guard, instead of running its tests.
+// guardArgs is the command line of the guard, the helper process that enforces [Options.Deadline]. It does not contain "concord", so
+// that 'pkill -f concord' spares the guard.
+//
+// If a test binary that does not call [RunGuard] is started as a guard, it rejects the flag --guard instead of running its tests.
 var guardArgs = []string{"lock-guard", "--guard"}
 
 // guardAvailable is true if this executable calls RunGuard.
 var guardAvailable atomic.Bool
 
-// RunGuard does the work of the guard process and exits, if [Run] has started this process as a guard.
-// Otherwise, it returns immediately. The main function must call it first, or Run starts no guard.
+// RunGuard is the entry point of the guard process. [Run] starts this executable again as a guard, which kills the child process if its
+// parent dies or is suspended.
+//
+// Call RunGuard first in main; otherwise Run starts no guard. In a guard process, it never returns. In any other process, it returns at
+// once.
 func RunGuard() {
 	if slices.Equal(os.Args, guardArgs) {
 		guardFamily()
@@ -59,8 +67,8 @@ func RunGuard() {
 // after their parent has ended. Its name is unique, so that a nested 'concord lock' does not overwrite it.
 func newMarker() string { return "LOCK_GUARD_" + rand.Text() + "=1" }
 
-// startGuard starts the guard process, which kills the program if this process cannot. It returns nil if the start fails, for example
-// without /proc. The program then runs without a guard.
+// startGuard starts a [guard]: a helper process that kills the child process if this process dies or is suspended. It returns nil if
+// the guard cannot start, for example because /proc is missing. The child then runs unguarded.
 func startGuard(f *family) *guard {
 	if !guardAvailable.Load() {
 		return nil

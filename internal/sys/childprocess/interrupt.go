@@ -13,8 +13,8 @@ import (
 
 // These variables are global, because signal handlers and child processes belong to the whole operating system process.
 var (
-	// command is nil until the main function calls NotifyContext. After that call, only this package starts child processes, so this
-	// process can adopt orphans and wait for any child.
+	// This pointer is set once main has called NotifyContext. With that call, main promises to start all child processes through this
+	// package. The package may then adopt orphaned processes and reap any child.
 	command atomic.Pointer[interruption]
 	// running is locked during Run if command is set.
 	running sync.Mutex
@@ -26,20 +26,20 @@ type interruption struct {
 	// signal is the signal that has ended ctx, or 0.
 	signal atomic.Int32
 	always chan os.Signal // SIGINT and SIGTERM
-	// idle lets another goroutine check that no signal is being handled: a send on it succeeds only while the method await still waits for
-	// the first signal. canceled is closed once ctx and its child contexts are canceled.
+	// A successful send on "idle" proves that no signal is being handled, because await() receives only while it waits for one.
+	// "canceled" is closed after ctx and all its child contexts are canceled.
 	idle, canceled chan struct{}
-	// optional receives the signals in optionalSignals. It does not receive them while a program with [Options.Reloads] runs, or while
-	// [ReleaseHangup] is in effect.
+	// This channel receives SIGHUP and SIGQUIT, unless the process ignores these signals. It receives nothing while [ReleaseHangup] is
+	// in effect, or while a child process runs with [Options.Reloads].
 	optional        chan os.Signal
 	optionalSignals []os.Signal
 }
 
-// NotifyContext returns a context that ends at SIGINT, SIGTERM, SIGHUP or SIGQUIT. While no program runs,
-// a second signal ends this process immediately. One signal is sufficient if the output is blocked.
+// NotifyContext returns a context that ends at SIGINT, SIGTERM, SIGHUP or SIGQUIT. While no child process runs, a second signal ends
+// this process at once. One signal is enough if this process is stuck writing output.
 //
-// Only the main function may call NotifyContext, and the process must then start all its children with
-// [Run], one at a time, or with [RunHelper]. In return, Run adopts and reaps the orphans of the program.
+// Only main may call NotifyContext, because it makes [Run] adopt and reap orphaned processes. Afterwards, start children only with Run,
+// one at a time, or with [RunHelper].
 func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 	active, stop := context.WithCancel(parent)
 	ctx, cancel := context.WithCancel(active)
@@ -86,8 +86,9 @@ func (i *interruption) await(ctx context.Context) os.Signal {
 	}
 }
 
-// interrupted reports whether [Options.Interrupted] is canceled. If a signal has already arrived, it first waits until that signal has
-// canceled the context. Call it after signal.Notify, because Run does not receive earlier signals and so cannot forward them.
+// interrupted reports whether a signal has canceled [Options.Interrupted]. It first waits until pending signals are handled.
+//
+// Run can forward only signals that arrive after its call of signal.Notify. Use this method after that call, to detect earlier signals.
 func (o *Options) interrupted() bool {
 	if i := command.Load(); i != nil {
 		idle := i.idle

@@ -20,21 +20,20 @@ import (
 const (
 	// firstPoll and maxPoll limit the time between two checks whether the descendants have ended.
 	firstPoll, maxPoll = time.Millisecond, 100 * time.Millisecond
-	// inspectInterval is the time between two checks whether a descendant waits for the terminal.
+	// inspectInterval is how often Run checks whether the child process, or one of its descendants, is waiting to use the terminal.
 	inspectInterval = 500 * time.Millisecond
 	// outputTime is the maximum time to wait for more output after the program has ended. The limit
 	// is needed because another process can keep the output pipe open.
 	outputTime = time.Second
-	// remainingTime is the time from the end of the program to the call of OnRemaining. The delay avoids needless calls for helper
-	// processes that end just after their program, as in Python's multiprocessing.
+	// remainingTime is how long to wait after the child process has exited, before OnRemaining reports descendants that still run. Some
+	// helper processes exit just after their parent, as in Python's multiprocessing, and need no report.
 	remainingTime = time.Second
-	// signalWait applies after a signal has ended the child program. It is how long Run waits to see whether this process receives a
-	// signal too. A service manager such as systemd sends SIGTERM to both processes, and such a stop must not look like a crash of the
-	// program.
+	// signalWait is how long Run waits for a signal to this process, after a signal has killed the child process. The wait
+	// distinguishes a normal stop from a crash: a service manager such as systemd sends SIGTERM to both processes.
 	signalWait = 200 * time.Millisecond
 )
 
-// process is a running program. Only the goroutine of Run uses it.
+// process is the state of the child process that [Run] has started. Only the goroutine of Run uses it.
 type process struct {
 	Options
 	family
@@ -57,18 +56,19 @@ type process struct {
 	ended   bool      // whether the program has ended; other processes can still run
 	// sent contains the signals that Run has sent to the program, either to forward them or to terminate the program.
 	sent map[syscall.Signal]bool
-	// finishingSince is when Run received the first SIGINT or SIGTERM and called Finish instead of forwarding it.
+	// finishingSince is when Run called [Options.Finish]. Run does this at the first SIGINT or SIGTERM, instead of forwarding that
+	// signal to the child process.
 	finishingSince time.Time
 	// stoppingSince is when the user first asked the program to end, or zero.
 	stoppingSince time.Time
 	// killed is true if Run has sent SIGKILL to a process that was still running.
 	killed bool
-	// halted is true if the program was suspended and this process has not continued it.
+	// halted is true if the child process was suspended, and this process has not resumed it yet.
 	halted bool
-	// suspending is true if this process has forwarded a signal that suspends the program.
+	// suspending is true if this process has forwarded a suspend signal to the child process.
 	suspending bool
-	// foreground is true if the program must get control of the terminal whenever the shell runs
-	// this process in the foreground.
+	// foreground is true if the child process needs the terminal. It then gets the terminal whenever this process is the shell's
+	// foreground job.
 	foreground bool
 }
 
@@ -175,7 +175,7 @@ func withShell(cmd *exec.Cmd) *exec.Cmd {
 	}
 }
 
-// wait blocks until the program has ended. If the program's descendants must end too, it also waits for them.
+// wait blocks until the child process has ended. If the child's descendants are being stopped too, it also waits for them.
 func (p *process) wait(ctx context.Context) {
 	canceled := ctx.Done()
 	for {
@@ -211,7 +211,8 @@ func (p *process) wait(ctx context.Context) {
 	}
 }
 
-// collect reaps the child processes that have ended, and handles the end or the suspension of the program. It does not block.
+// collect checks whether the child process has exited or was suspended, and handles both cases. It also reaps other children that have
+// exited. It does not block.
 func (p *process) collect(ctx context.Context) {
 	for {
 		target := p.group
@@ -235,8 +236,7 @@ func (p *process) collect(ctx context.Context) {
 	}
 }
 
-// reapBetweenPrograms starts a goroutine that reaps the orphans that end while no program runs. It
-// runs until this process ends.
+// reapBetweenPrograms starts a goroutine that reaps orphaned child processes between calls of [Run]. The goroutine never ends.
 var reapBetweenPrograms = sync.OnceFunc(func() {
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
@@ -335,7 +335,8 @@ func (p *process) finished(ctx context.Context) bool {
 // report calls write, a function that prints a message for the user, in another goroutine, because the output can block.
 func (p *process) report(write func()) {
 	p.reports.Go(func() {
-		// Catch SIGPIPE here, because Run may have removed its signal handlers before the write happens.
+		// Catch SIGPIPE, so that a write to a closed pipe cannot kill this process. Run may already have removed its own signal
+		// handlers.
 		closed := make(chan os.Signal, 1)
 		signal.Notify(closed, syscall.SIGPIPE)
 		defer signal.Stop(closed)
@@ -374,7 +375,8 @@ func (p *process) terminateGroup() {
 	p.signalGroup(syscall.SIGCONT) // a suspended process does not receive SIGTERM
 }
 
-// extendGuard sends the current deadline to the guard process. It schedules its own next call well before that deadline.
+// extendGuard sends the current deadline to the guard, and schedules the next update well before that deadline. The guard is a helper
+// process. It kills the child process at the deadline, in case the parent process cannot.
 func (p *process) extendGuard() {
 	if p.guard != nil {
 		deadline := p.Deadline()

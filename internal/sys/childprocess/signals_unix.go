@@ -21,9 +21,8 @@ var (
 	suspendSignals = []os.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU}
 )
 
-// prepareSignals permanently installs handlers for the signals that Run handles and that Go
-// ignores by default. Run then does not need to install and remove these handlers. Each such change
-// would cost two thread switches in the Go runtime.
+// prepareSignals installs some of Run's signal handlers permanently, to make Run faster. Installing or removing a handler costs two
+// thread switches. Only signals that Go ignores by default get a permanent handler.
 func prepareSignals() {
 	signal.Notify(make(chan os.Signal, 1), append(slices.Clone(quietSignals), syscall.SIGCHLD)...)
 }
@@ -49,9 +48,9 @@ func (p *process) releaseSignals() {
 // repeatedSignal is the time in which two SIGTERMs count as one: timeout(1) signals both its child and its process group.
 const repeatedSignal = 50 * time.Millisecond
 
-// forward handles a signal that this process has received. The whole process group receives the signals
-// that a terminal sends, and SIGTERM. Only the program receives the others: a server can handle
-// SIGHUP or SIGUSR1, but the signal would end its workers.
+// forward passes a received signal on to the child process. SIGTERM and terminal signals such as SIGINT go to its whole process group.
+// Other signals go only to the child itself. For example, a server may handle SIGHUP or SIGUSR1, while the same signal would kill its
+// worker processes.
 func (p *process) forward(ctx context.Context, s syscall.Signal) {
 	switch s {
 	case syscall.SIGPIPE:
@@ -103,9 +102,10 @@ func (p *process) forwardEnd(s syscall.Signal) {
 	}
 }
 
-// endRemaining handles a stop signal, such as SIGINT, that arrives after the program has ended while other processes of its group still
-// run. At the first signal, it sends them SIGTERM; at a later one, it also schedules SIGKILL. A signal within remainingTime of the first
-// one is treated as a duplicate, because timeout(1) sends its signal twice.
+// endRemaining stops the processes that the child process has left running. It is called for a stop signal such as SIGINT. The first
+// call sends them SIGTERM, and a later call also schedules SIGKILL.
+//
+// Calls within remainingTime of the first count as duplicates, because timeout(1) sends its signal twice.
 func (p *process) endRemaining() {
 	p.setStopping()
 	if time.Since(p.stoppingSince) < remainingTime {
@@ -115,12 +115,12 @@ func (p *process) endRemaining() {
 	}
 }
 
-// forwardSuspension handles a signal that would suspend this process. This process must not be
-// suspended before the program, because it could not suspend the program afterwards.
+// forwardSuspension handles a suspend signal, such as the one from Ctrl-Z. The child process must be suspended first, because this
+// process cannot send signals once it is suspended itself.
 func (p *process) forwardSuspension(s syscall.Signal) {
 	switch {
 	case s != syscall.SIGTSTP && p.terminal.isLent():
-		// Another process of the same shell job, for example a pager, needs the terminal. Take the terminal back from the program.
+		// Take the terminal back from the child process. Another process in the same shell job needs it, for example a pager.
 		p.foreground = false
 		p.terminal.reclaim()
 		_ = syscall.Kill(0, syscall.SIGCONT)
@@ -135,8 +135,8 @@ func (p *process) forwardSuspension(s syscall.Signal) {
 	}
 }
 
-// suspend is called after a signal has suspended the program, for example after Ctrl-Z. It suspends
-// this process too, so that the shell regains control of the terminal.
+// suspend is called when a signal has suspended the child process, for example after Ctrl-Z. It suspends this process too, so that the
+// shell regains control of the terminal.
 func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	p.halted = true
 	needsTerminal := by == syscall.SIGTTIN || by == syscall.SIGTTOU
@@ -145,8 +145,8 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	case p.suspending:
 		p.suspendSelf(by)
 	case p.terminal == nil, by == syscall.SIGSTOP && !p.terminal.isLent():
-		// There is no terminal, or someone has sent SIGSTOP to a program that does not control the terminal. Do not suspend this process
-		// too: whoever has suspended the program is responsible for resuming it.
+		// The child process was not suspended through the terminal, so this process keeps running. Whoever has suspended the child is
+		// responsible for resuming it.
 	case needsTerminal && p.terminal.isForeground():
 		p.foreground = true
 		p.continueProgram(ctx)
@@ -156,9 +156,10 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	}
 }
 
-// inspectGroup gives control of the terminal to the program's process group if one of its processes was suspended for using the terminal.
-// This needs polling, because the operating system does not report that suspension if the program itself ignores SIGTTIN, as timeout(1)
-// does.
+// inspectGroup gives the terminal to the child's process group if a process in that group was suspended for using it.
+//
+// This check needs polling, because the operating system reports only a suspension of the direct child. Some children, such as
+// timeout(1), ignore SIGTTIN and keep running.
 func (p *process) inspectGroup(ctx context.Context) {
 	if !p.foreground && !p.halted && p.terminal.isForeground() && p.hidesSuspension() {
 		p.suspend(ctx, syscall.SIGTTIN)
@@ -166,8 +167,8 @@ func (p *process) inspectGroup(ctx context.Context) {
 	p.inspect = time.After(inspectInterval)
 }
 
-// suspendSelf suspends this process. If the suspending signal has reached only the program, suspendSelf also suspends the other processes
-// of the shell job, as Ctrl-Z would.
+// suspendSelf suspends this process after a signal has suspended its child. If that signal went only to the child, suspendSelf also
+// suspends the rest of this process's group, as Ctrl-Z would.
 func (p *process) suspendSelf(by syscall.Signal) {
 	if by == syscall.SIGSTOP {
 		by = syscall.SIGTSTP
@@ -177,13 +178,13 @@ func (p *process) suspendSelf(by syscall.Signal) {
 		p.extendGuard()
 		suspendProcess(by, !p.suspending, p.signals)
 	}
-	// Resume the program after a short delay even without SIGCONT. This is necessary if there is no shell with job control: the operating
-	// system then does not suspend this process, and so nobody sends SIGCONT to it.
+	// Resume the child after a short delay, even if no SIGCONT arrives. Without a shell with job control, this process is not really
+	// suspended, so nobody would send it SIGCONT.
 	p.resume = time.After(maxPoll)
 }
 
-// continueProgram continues the program after this process was suspended. If the deadline has passed in
-// the meantime, continueProgram kills the program instead.
+// continueProgram resumes the child process after this process was suspended. If p.Deadline has passed in the meantime, it kills the
+// child instead.
 func (p *process) continueProgram(ctx context.Context) {
 	p.suspending, p.halted, p.resume = false, false, nil
 	if p.Deadline != nil && !time.Now().Before(p.Deadline()) {

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// suspendable reports whether Ctrl-Z may suspend this process. It may not if the process was started with SIGTSTP ignored. Shells do that
-// when they could not resume the command, for example in a command substitution.
+// suspendable reports whether Ctrl-Z may suspend this process. It returns false if SIGTSTP was already ignored when the process
+// started. A shell ignores this signal for commands that it cannot resume, such as those in $(...).
 var suspendable = sync.OnceValue(func() bool {
 	const ignore = 1 // SIG_IGN
 	return swapHandler(syscall.SIGTSTP, nil) != ignore
@@ -58,17 +58,19 @@ func swapHandler(s syscall.Signal, next *action) uintptr {
 	return previous[handler]
 }
 
-// suspendProcess suspends this process with s, or its whole process group, and returns after SIGCONT. It
-// returns immediately in an orphaned process group, where the system discards s. The calling goroutine
-// must be locked to its thread.
+// suspendProcess suspends this process with the signal s, and returns after SIGCONT. If wholeGroup is true, it suspends the whole
+// process group. In an orphaned process group, the kernel discards s, so the function returns at once. The calling goroutine must be
+// locked to its thread.
 func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal) {
 	if !suspendable() {
 		return
 	}
 	restoreDefault(s)
 	defer catchSuspension(signals)
-	// Block s, send it to this thread, and unblock it afterwards. The system delivers it during the unblocking, so this function
-	// cannot return before the suspension. If the signal for the group suspends this process first, SIGCONT discards the pending one.
+	// The process must be suspended before this function returns. So block s, send it to this thread, and unblock it, which delivers it
+	// at once.
+	//
+	// With wholeGroup, this process receives s twice. It is still suspended only once, because SIGCONT discards pending stop signals.
 	var blocked, before unix.Sigset_t
 	blocked.Val[0] = 1 << (s - 1)
 	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &before)

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// idleSignals returns a channel whose signals suspend this process. It replaces the default action,
-// which package signal cannot restore for the signals of job control.
+// idleSignals returns a channel that imitates the default action of signals such as SIGTSTP: each received signal suspends this
+// process. Package os/signal cannot restore the real default action after it has caught such a signal.
 var idleSignals = sync.OnceValue(func() chan os.Signal {
 	signals := make(chan os.Signal, 1)
 	go func() {

@@ -1,5 +1,5 @@
-// Package dialhook lets a test connect all clients of its process to a network in memory, so that package client needs no
-// option for it.
+// Package dialhook lets a test redirect all Concord clients in its process to an in-memory network. This avoids a test-only option in
+// package client.
 package dialhook
 
 import (

@@ -26,8 +26,8 @@ var (
 	BackupIdentity      = define("CONCORD_BACKUP_IDENTITY")
 )
 
-// These variables set the path of a member's settings file, and the member settings that other commands read too. For the variable of any
-// other setting, use [OfSetting].
+// Environment variables that configure a member. This list has only the path of the settings file, and the variables that other CLI
+// commands also read. For any other setting, [OfSetting] returns the variable's name.
 var (
 	Config              = define("CONCORD_CONFIG")
 	Cluster             = define("CONCORD_CLUSTER")
@@ -40,7 +40,7 @@ var (
 	BackupS3Credentials = define("CONCORD_BACKUP_S3_CREDENTIALS")
 )
 
-// Commands set these variables for the programs that they run.
+// Concord's CLI commands pass these environment variables to their child processes.
 var (
 	ProfileCaller  = define("CONCORD_PROFILE_CALLER")
 	Lock           = define("CONCORD_LOCK")

@@ -1,6 +1,6 @@
 // Package resources describes the resources that a member and its server share: file descriptors and memory.
 package resources
 
-// ClientMemoryDivisor defines the memory that is reserved for clients: the memory limit divided by this
-// number. The server always allows its clients to use this amount, and the member keeps it free for them.
+// ClientMemoryDivisor reserves 1/ClientMemoryDivisor of the memory limit for serving clients. The member keeps this amount free, and
+// the server always lets clients use it.
 const ClientMemoryDivisor = 8

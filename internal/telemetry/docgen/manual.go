@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 )
 
-// withTables returns the page with current tables of alerts and metrics.
+// withTables regenerates the tables of alerts and metrics in a page of the manual, and returns the new text.
 func withTables(page []byte) ([]byte, error) {
 	alerts, err := alertTable()
 	if err != nil {

@@ -124,9 +124,8 @@ func (m *Metrics) MethodStats(service string, methods ...string) (stats kv.CallS
 
 var methodLabels = []string{"grpc_type", "grpc_service", "grpc_method"}
 
-// exported reports whether a call counter with the value n appears in the metrics. Counters with
-// the value 0 appear only for streaming methods. etcd's dashboards need both counters of such a
-// method, because they subtract finished streams from started streams.
+// exported reports whether a call counter with the value n appears in the metrics. Zero counters are omitted, except for streaming
+// methods. etcd's dashboards compute "started streams minus finished streams", so both counters must exist.
 func (c *Method) exported(n uint64) bool { return n > 0 || c.kind != unary }
 
 func perMethod(value func(c *methodCounts) uint64) func(s *sample, put func(v float64, labels ...string)) {

@@ -88,8 +88,8 @@ const (
 	timestampCount
 )
 
-// maxLimitNames limits the label values of the metric that counts how often clients have reached a limit. Only this many limits are counted
-// under their own name; all further limits are counted together as "other".
+// maxLimitNames is the maximum number of label values in the metric for reached limits. Each label value is the name of a limit. Any
+// further names are counted as "other".
 const maxLimitNames = 32
 
 // Observer returns an observer that counts all events except finished calls. Call CountCall for
@@ -179,8 +179,8 @@ func (e *Events) membership(m observe.Membership) {
 	e.countKind(membersAdded, int(m.Kind), int(observe.MemberDemoted))
 }
 
-// countKind increments the counter for one kind of event. The argument first is the index of the
-// counter for kind 1, and the argument last is the highest valid kind. Invalid kinds are ignored.
+// countKind increments the counter for one kind of event. The kinds are numbered from 1 to "last", and their counters start at
+// e.counters[first]. Other kinds are ignored.
 func (e *Events) countKind(first, kind, last int) {
 	if kind >= 1 && kind <= last {
 		e.counters[first+kind-1].Add(1)

@@ -112,9 +112,8 @@ func (h *histogram) Write(out *dto.Metric) error {
 // nativeSchema is the resolution of native histograms: 2^3 buckets per power of two.
 const nativeSchema = 3
 
-// addNativeBuckets adds the buckets of the native histogram to p. [kv.DurationHistogram] has nine
-// buckets per power of two, but a native histogram has eight. Therefore, the first two buckets of
-// each group of nine are merged.
+// addNativeBuckets copies the counts of d to p, in the format of a Prometheus native histogram. Between two powers of two, d has nine
+// buckets, but p has only eight. So the first two of the nine are merged.
 //
 // Source: Prometheus, "Native Histograms" (specification); client_model, metrics.proto.
 func addNativeBuckets(p *dto.Histogram, d *kv.DurationHistogram) {

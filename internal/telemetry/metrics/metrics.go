@@ -24,9 +24,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Source contains functions that return the values of a member and its server. Each function is
-// called once per request for metrics. If the field Member is nil, the values that it would return
-// are 0.
+// Source provides the data for the metrics. Each of its functions is called once per scrape. The field Member may be nil; the member's
+// statistics are then 0.
 type Source struct {
 	Status func() kv.Status
 	Member func() kv.Stats
@@ -57,7 +56,7 @@ type Metrics struct {
 	source   Source
 	events   *Events
 	registry *prometheus.Registry
-	// The field handler serves all metrics. The field restricted serves them without the names or prefixes of keys.
+	// Both handlers serve the metrics. The second one omits the names and prefixes of stored keys.
 	handler, restricted http.Handler
 
 	descs []*prometheus.Desc // descs[i] describes families[i]
@@ -106,7 +105,7 @@ func (m *Metrics) gatherRestricted() ([]*dto.MetricFamily, error) {
 
 func (m *Metrics) Gather() ([]*dto.MetricFamily, error) { return m.registry.Gather() }
 
-// WriteText writes the metrics in the text format of Prometheus, without those that name keys.
+// WriteText writes the metrics in the text format of Prometheus. It omits the quota metrics, because they reveal key prefixes.
 func (m *Metrics) WriteText(w io.Writer) error {
 	all, err := m.Gather()
 	all = slices.DeleteFunc(all, func(f *dto.MetricFamily) bool { return strings.HasPrefix(f.GetName(), "concord_quota_") })

@@ -208,7 +208,8 @@ func spanName(r *http.Request) string {
 	return r.Method + " " + r.URL.Path
 }
 
-// unsampledParent is a placeholder trace ID and span ID for requests that are not sampled.
+// unsampledParent is a dummy trace ID and span ID. It fills the traceparent header that marks a call of the JSON gateway as not
+// sampled.
 const unsampledParent = "00000000000000000000000000000001-0000000000000001"
 
 func setGatewayParent(r *http.Request, parent string) {

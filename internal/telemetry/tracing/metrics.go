@@ -67,8 +67,8 @@ func (c Config) metricExporter(ctx context.Context) (metric.Exporter, error) {
 // Shutdown returns an error.
 func (m *MetricExporter) Shutdown(ctx context.Context) error { return m.provider.Shutdown(ctx) }
 
-// SendsMetrics reports whether the configuration or the environment sets an endpoint for
-// metrics, and OTEL_SDK_DISABLED and OTEL_METRICS_EXPORTER do not disable them.
+// SendsMetrics reports whether metrics are exported. This requires an endpoint for metrics, set in c or in the environment. The
+// variables OTEL_SDK_DISABLED and OTEL_METRICS_EXPORTER can turn the export off.
 func (c Config) SendsMetrics() bool {
 	kind := os.Getenv("OTEL_METRICS_EXPORTER")
 	return c.enabled("METRICS") && (kind == "" || kind == "otlp")

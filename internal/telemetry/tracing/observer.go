@@ -55,8 +55,8 @@ func (t *Tracer) recordCall(e observe.API) {
 	}
 	ctx := trace.ContextWithSpanContext(context.Background(), unpack(&e.Trace))
 	ctx = t.record(ctx, e.Name(), e.Start, e.Duration, attributes...)
-	// Record spans for the first phase (queue) and the last phase (answer) of a write. recordProposal records the phases in
-	// between.
+	// Record the first and the last span of a write: waiting in the queue, and answering the caller. recordProposal records the spans
+	// in between.
 	if p := &e.Phases; p.Applied != 0 {
 		t.record(ctx, "queue", e.Start, p.Queued)
 		t.record(ctx, "answer", e.Start.Add(p.Applied), p.Answered-p.Applied)
@@ -71,7 +71,8 @@ func (t *Tracer) recordProposal(e observe.Proposal) {
 	ctx = t.record(ctx, e.Name(), e.Start, e.Phases.Applied,
 		attribute.String("concord.member", formatID(e.Member)), attribute.String("concord.role", e.Role),
 		attribute.Int64("concord.index", int64(e.Index)), attribute.Int64("concord.term", int64(e.Term)))
-	// If the end of a phase is unknown (0), the span of the next phase includes its duration.
+	// Record one span per phase of the write. If the end of a phase is unknown (0), skip that phase; its time is added to the next
+	// span.
 	start := time.Duration(0)
 	for _, phase := range [...]struct {
 		name string

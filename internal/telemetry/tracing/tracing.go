@@ -86,8 +86,7 @@ func (c Config) Check() error {
 
 type sampling struct {
 	ratio float64 // of the requests without a parent span
-	// If ignoreParent is true, the field ratio applies to all requests, even to those with a parent
-	// span.
+	// ignoreParent ignores the sampling decision of a parent span. All requests are then sampled with the configured ratio.
 	ignoreParent bool
 }
 
@@ -153,7 +152,7 @@ func New(ctx context.Context, cfg Config) (*Tracer, error) {
 		cfg.logger().Warn("ignoring invalid OTEL_SDK_DISABLED: must be true or false", "value", off)
 	}
 	rules := cfg.sampling()
-	// The SDK samples all spans, because shouldSample has already selected the requests.
+	// Tell the OpenTelemetry SDK to keep every span. The sampling happens earlier, in shouldSample.
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(attributes),
 		sdktrace.WithSampler(sdktrace.AlwaysSample()))
 	return &Tracer{

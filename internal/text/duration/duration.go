@@ -47,7 +47,8 @@ func ParseOrSeconds(text string) (time.Duration, error) {
 	return Parse(text)
 }
 
-// unitOf returns the unit word as a multiple of a unit of package time. The factor is 0 for an unknown word.
+// unitOf converts the name of a time unit to a unit that package time knows. For example, "days" gives ("h", 24). The factor is 0 for
+// an unknown name.
 func unitOf(word string) (unit string, factor time.Duration) {
 	if word == "M" { // rejected, because it could mean minutes or months
 		return "", 0

@@ -21,8 +21,8 @@ func ParseLocal(text string) (Moment, error) {
 	return m, err
 }
 
-// Local returns the local time zone, or nil and an error if the variable TZ is invalid. [time.Local] is UTC in this
-// case, and also if TZ contains a POSIX rule such as CET-1CEST,M3.5.0,M10.5.0/3.
+// Local returns the local time zone. It supports POSIX rules in the variable TZ, such as CET-1CEST,M3.5.0,M10.5.0/3. If TZ is invalid,
+// it returns nil and an error. [time.Local] silently uses UTC in both cases.
 func Local() (*time.Location, error) {
 	if runtime.GOOS == "windows" || time.Local.String() != "UTC" { // Windows does not use TZ
 		return time.Local, nil
@@ -30,8 +30,8 @@ func Local() (*time.Location, error) {
 	return unloadedZone(os.Getenv("TZ"))
 }
 
-// unloadedZone returns the time zone for tz, the value of the environment variable TZ. It is called if package time has found no zone file
-// with this name, and accepts names of UTC and POSIX rules.
+// unloadedZone interprets a value of the environment variable TZ for which Go has found no zone file. It accepts aliases of UTC, such
+// as "GMT", and POSIX rules, such as "CET-1".
 func unloadedZone(tz string) (*time.Location, error) {
 	switch strings.TrimPrefix(strings.ToUpper(strings.TrimPrefix(tz, ":")), "ETC/") {
 	case "", "UTC", "GMT", "/ETC/LOCALTIME":

@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/text/duration"
 )
 
-// maxLength is the maximum length of a time in bytes.
+// maxLength is the maximum length in bytes of a text that is parsed as a time.
 const maxLength = 100
 
 // The text of each of these errors is written to follow the prefix "invalid value X for Y: ".
@@ -66,7 +66,8 @@ func parseAgo(text string) (time.Duration, bool) {
 	return d, err == nil && !strings.ContainsAny(text, "+-")
 }
 
-// timePattern has the groups day, hour, minute, second, fraction, am or pm, and zone.
+// timePattern matches a time such as "yesterday 3:04:05.6 pm UTC". It captures the day, hour, minute, second, fraction of a second, am
+// or pm, and time zone.
 var timePattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?i)^(?:(today|yesterday|\d{1,4}[-/.]\d{1,2}[-/.]\d{1,4})(?:$|,? (?:at )?|T))?` +
 		`(?:(\d{1,2})(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?(?: ?([ap]m)\b)?)? ?([-+][\d:]+|[a-z][-+\w/]*)?$`)

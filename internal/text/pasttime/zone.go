@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// parseZone returns the zone of a time. Several zones share abbreviations such as CST or IST, so an abbreviation is accepted only as a name
-// of the local zone. [inZone] checks that the local zone has this name.
+// parseZone parses a time zone such as UTC, +02:00 or Europe/Berlin. Abbreviations such as CST are ambiguous, so it assumes that they
+// mean the local zone. [inZone] verifies this later.
 func parseZone(text string, local *time.Location) (zone *time.Location, abbreviation string, err error) {
 	switch upper := strings.ToUpper(text); {
 	case upper == "Z", upper == "UTC", upper == "GMT":
@@ -38,8 +38,10 @@ func unknownZone(text string) error {
 	return fmt.Errorf("the time zone %s is unknown or ambiguous; write UTC, an offset such as +01:00, or a name such as Europe/Paris", text)
 }
 
-// inZone returns the moment at which clocks in the given zone show the date and the time of day of the parameter wall. That parameter
-// is in UTC only as a placeholder. When daylight saving time starts or ends, a local time can be missing or occur twice.
+// inZone interprets the date and the time of day in wall as a local time of the given zone. The location of wall (UTC) has no meaning.
+//
+// Daylight saving time can skip a local time, which is an error, or repeat it. An abbreviation such as CEST selects one of the two
+// occurrences.
 func inZone(wall time.Time, zone *time.Location, abbreviation string) (time.Time, error) {
 	var found []time.Time
 	for _, near := range []time.Duration{-48 * time.Hour, 0, 48 * time.Hour} {

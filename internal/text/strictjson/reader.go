@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// Reader reads the values of a JSON text in their order. Its caller decides what a repeated name means.
+// Reader reads the values of a JSON text one by one. It accepts duplicate names in an object; the caller must handle them.
 type Reader struct {
 	text []byte
 	dec  *jsontext.Decoder
@@ -18,8 +18,8 @@ type Reader struct {
 
 // NewReader returns a reader that does not copy text.
 func NewReader(text []byte) *Reader {
-	// Configure the decoder so that Raw accepts every value that encoding/json accepts. The other methods
-	// validate the strings that they decode.
+	// Allow duplicate names and invalid UTF-8, so that [Reader.Raw] accepts the same values as encoding/json. The other methods of
+	// Reader validate their strings themselves.
 	return &Reader{text, jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))}
 }
 
@@ -38,7 +38,7 @@ func (r *Reader) Raw() ([]byte, error) {
 	return r.text[end-len(value) : end], err
 }
 
-// Text reads a value. It decodes a string, and returns other values as written.
+// Text reads the next JSON value. It returns a string without quotes and escapes, and any other value as raw JSON.
 func (r *Reader) Text() (string, error) {
 	raw, err := r.Raw()
 	if err != nil || raw[0] != '"' {
@@ -51,7 +51,8 @@ func (r *Reader) Text() (string, error) {
 	return string(text), nil
 }
 
-// Each reads an object or array. It calls read for each element, which must read one value. In an array, name is empty.
+// Each iterates over a JSON object or array, and calls the callback for each element. The callback must consume exactly one value from
+// r. It receives the name of the field, or "" in an array.
 func (r *Reader) Each(read func(name string) error) error {
 	isObject := r.Peek() == '{'
 	_, err := r.dec.ReadToken()

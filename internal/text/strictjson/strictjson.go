@@ -28,11 +28,10 @@ var (
 	unmarshalerType = reflect.TypeFor[json.Unmarshaler]()
 )
 
-// Unmarshal is a strict [json.Unmarshal]. An object or array in a [json.RawMessage] only has to be valid JSON, because it is used
-// as written.
+// Unmarshal is a strict [json.Unmarshal]. Objects and arrays in a [json.RawMessage] stay unchanged, and only their syntax is checked.
 //
-// Unmarshal also rejects "" and 0 in a field with omitempty, because the caller would treat the field as absent. The struct tag
-// input changes this rule: "zero" accepts them, "nonzero" also rejects them behind a pointer, and "nonnull" rejects null.
+// For fields with omitempty, "" and 0 are errors, because they would look like an absent field. The struct tag `input:"zero"` allows ""
+// and 0. `input:"nonzero"` forbids them even in a pointer field. `input:"nonnull"` forbids null.
 func Unmarshal(text []byte, into any) error {
 	if !utf8.Valid(text) {
 		return ErrEncoding
@@ -127,8 +126,8 @@ func (f field) checkScalar(raw []byte) error {
 	return nil
 }
 
-// element returns the field into which the elements of the slice, array or map f are decoded. That field rejects null unless its type can
-// represent null, because null would otherwise silently become a zero value such as "".
+// element returns the type and the rules for the elements of f, which is a slice, array or map. An element may be null only if its type
+// can represent null. Otherwise null would silently become a zero value such as "".
 func (f field) element() field {
 	if k := f.Kind(); k != reflect.Slice && k != reflect.Array && k != reflect.Map {
 		return field{Type: anyType}
@@ -143,7 +142,7 @@ func foldName(name string) string { return strings.ToLower(strings.ToUpper(name)
 // structFields caches the results of fieldsOf.
 var structFields sync.Map
 
-// fieldsOf returns the JSON fields of a struct by their folded names.
+// fieldsOf returns the JSON fields of a struct type. The map keys are the field names in lower case; see foldName.
 func fieldsOf(t reflect.Type) map[string]field {
 	if cached, ok := structFields.Load(t); ok {
 		return cached.(map[string]field)

@@ -22,8 +22,8 @@ const TypographicQuotes = "“”„‟‘’‚‛«»‹›″′〝〞＂＇`
 
 const byteOrderMark = "\uFEFF"
 
-// Decode returns text in UTF-8, without a byte-order mark, and with "\n" as the line end. It does not
-// change other data, such as text in Latin-1 and binary keys.
+// Decode converts the content of a Unicode text file to UTF-8, with "\n" line ends and no byte-order mark. Other content, such as
+// Latin-1 text or binary data, is returned unchanged.
 func Decode(data []byte) string {
 	text := DecodeCharacters(data)
 	switch {

@@ -18,7 +18,7 @@ type register struct {
 	loose bool
 }
 
-// The method may reports whether rev is a possible revision of the key's last change.
+// may(rev) reports whether the key's last change can have happened at the revision rev.
 func (r register) may(rev kv.Revision) bool {
 	if r.loose {
 		return rev > r.at
@@ -26,8 +26,8 @@ func (r register) may(rev kv.Revision) bool {
 	return rev == r.at
 }
 
-// The method before reports whether the last known change of the key can precede a change at the
-// revision rev. If rev is 0, that revision is unknown and the result is true.
+// The method before() reports whether the key's last known change can be older than the revision rev. It returns true if rev is 0,
+// which means unknown.
 func (r register) before(rev kv.Revision) bool { return rev == 0 || rev > r.at }
 
 // registers returns a porcupine model in which each key is an independent register.

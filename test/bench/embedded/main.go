@@ -167,8 +167,8 @@ type writers struct {
 }
 
 type writer struct {
-	// lastWritten identifies the last value that this writer has written to each of its keys: it stores the number that is encoded in
-	// this value. In insert mode, checkedInserts limits how many of the first keys it covers.
+	// lastWritten contains, for each key of this writer, the number that identifies the last written value. A benchmark that inserts
+	// new keys tracks only the first checkedInserts keys.
 	lastWritten []uint64
 	keys        [][]byte
 }
@@ -238,8 +238,7 @@ func (w *writers) write(ctx context.Context, i int, stop *atomic.Bool) (n int64,
 	return n, nil
 }
 
-// number returns the number of the key that writer i uses for its n-th write. The argument per is
-// the number of keys of each writer.
+// number returns the index of the key for the n-th write of writer i. The last argument says how many keys each writer has.
 func (w *writers) number(i int, n int64, per int) int64 {
 	if w.load.insert {
 		return int64(i) + n*int64(len(w.mine))

@@ -16,8 +16,8 @@ import (
 // writerLoad contains the parameters of the function measureWriter.
 type writerLoad struct {
 	rounds, calls int
-	// The field record is the size in bytes of a direct write to the disk, without Concord. It
-	// should equal the size of the Raft log record for one put.
+	// These are sizes in bytes. "record" is the size of a plain file write, the baseline without Concord. It should match the Raft log
+	// record of one put. "value" is the size of the value of a put.
 	record, value int
 }
 

@@ -41,11 +41,11 @@ type servers struct {
 	tls       *tls.Config
 	conns     []*clientv3.Client
 	login     login
-	// own and ownClients are the data and the clients for measurements with Concord's own Go client. The first such measurement sets them.
+	// These fields hold the test data and the clients for benchmarks that use Concord's Go client instead of etcd's. The first such
+	// benchmark sets them.
 	own        *bench.Data
 	ownClients []*client.Client
-	// The function telemetry stops the collection of the members' traces and metrics. It is nil if
-	// the benchmark does not collect them.
+	// telemetry is called to stop collecting the members' traces and metrics. It is nil if the benchmark collects none.
 	telemetry func()
 }
 
@@ -127,7 +127,8 @@ func (s *settings) start(ctx context.Context, name string) (*servers, error) {
 	return c, c.connect(ctx, slices.Max(s.conns))
 }
 
-// withCluster calls f with a new cluster of a store. Then it removes the cluster, and cancels the context of f.
+// withCluster starts a new cluster of the named product, such as etcd or Concord, and calls f. Afterwards, it stops the cluster,
+// cancels the context of f, and deletes the data.
 func (s *settings) withCluster(ctx context.Context, name string, f func(context.Context, *servers) error) (err error) {
 	own := *s
 	if own.dir, err = os.MkdirTemp(s.dir, "cluster-"); err != nil {
@@ -144,9 +145,8 @@ func (s *settings) withCluster(ctx context.Context, name string, f func(context.
 	return f(ctx, c)
 }
 
-// startTwin starts a second cluster of the same store as the given cluster. A benchmark can then
-// put an additional load on only one of the two clusters, and compare them. The last argument is
-// the name of this load.
+// startTwin starts a second cluster that runs the same software as the given one. A benchmark can then put extra load on one of the
+// two, and compare them. The last argument names this load.
 func (s *settings) startTwin(ctx context.Context, of *servers, more string) (*servers, error) {
 	return s.start(ctx, of.name+"+"+more)
 }

@@ -260,8 +260,8 @@ func (l *leases) failOver(ctx context.Context) error {
 	return l.c.launch(victim)
 }
 
-// The method all checks the number of leases and the number of keys that are attached to them. Both must equal the given number.
-// If that number is not 0, the method also returns an error if a renewal has failed because its lease did not exist.
+// The method all checks that the cluster has the given number of leases, and as many attached keys. Unless that number is 0, it also
+// checks that no renewal has failed with "lease not found".
 func (l *leases) all(ctx context.Context, want int) error {
 	got, err := l.c.conns[0].Leases(ctx)
 	if err != nil {

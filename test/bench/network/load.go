@@ -197,8 +197,8 @@ func (s *settings) measure(ctx context.Context, c *servers, op string, l load, d
 	})
 }
 
-// measureOwnClient measures an operation of 'concord bench' with Concord's Go client. The callers share one client
-// per member, or the client of the leader if the load has one connection.
+// measureOwnClient measures an operation of 'concord bench' with Concord's Go client. The concurrent callers share one client per
+// member. If l.conns is 1, they all use the client that connects to the leader.
 func (s *settings) measureOwnClient(ctx context.Context, c *servers, op string, l load, duration time.Duration) (m measurement, err error) {
 	i := slices.IndexFunc(bench.Operations(), func(o bench.Operation) bool { return o.Name == op })
 	if i < 0 {

@@ -106,7 +106,8 @@ func numbers(name, list string) (all []int) {
 	return all
 }
 
-// run measures the selected operations or prints the table of the flag -peers or -releases.
+// run benchmarks the selected operations. With the flag -peers or -releases, it instead prints a table that compares Concord with etcd
+// or with earlier commits.
 func (s *settings) run(ctx context.Context, peers string) (err error) {
 	if s.dir == "" {
 		if s.dir, err = os.MkdirTemp("", "concord-network-"); err != nil {

@@ -20,7 +20,7 @@ type row struct {
 	value   int  // bytes per value
 	keys    int  // number of keys of this size
 	more    bool // only measured with -peers all
-	// noMinimal is true if the minimal server does not support the operation.
+	// noMinimal is true if the operation cannot run on the baseline server in test/bench/minimal.
 	noMinimal bool
 }
 

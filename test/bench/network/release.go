@@ -77,8 +77,8 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 	return err
 }
 
-// compareStores runs the benchmark of one table row: it starts the clusters that are not running yet, measures them, and prints the
-// results. Each row has new clusters, because a faster store would otherwise begin with more data from the previous row.
+// compareStores runs the benchmark r on one cluster per store, and prints the results. It calls itself until all clusters are started.
+// Clusters are not reused between benchmarks, because a faster store would then begin with more data.
 func (s *settings) compareStores(ctx context.Context, r releaseRow, clusters []*servers) error {
 	if len(clusters) < len(r.stores) {
 		return s.withCluster(ctx, r.stores[len(clusters)], func(ctx context.Context, c *servers) error {

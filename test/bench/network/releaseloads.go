@@ -28,14 +28,16 @@ func (c *servers) runClient(ctx context.Context, program, args string) (out []by
 	return out, (after - before).Seconds() * 1e6, err
 }
 
-// etcdTool runs etcd's program benchmark with arguments that cause the given number of calls or events.
+// etcdTool returns a measurement that runs etcd's tool "benchmark" with args. The parameter operations is the number of calls or events
+// in that run. It is used to compute the CPU time per operation.
 func (s *settings) etcdTool(operations float64, args string) measureRound {
 	return func(ctx context.Context, c *servers) (r result, err error) {
 		out, cpu, err := c.runClient(ctx, s.programs["benchmark"], args)
 		if err != nil {
 			return r, err
 		}
-		// Parse the output, because the tool exits with 0 even if calls have failed. For watches, its last summary describes the events.
+		// Look for errors in the output, because the benchmark tool exits with 0 even if calls have failed. Use the last rate that it
+		// prints. In a watch benchmark, that is the rate of events.
 		parts := strings.Split(string(out), "Requests/sec:")
 		if _, err := fmt.Sscan(parts[len(parts)-1], &r.rate); err != nil || strings.Contains(string(out), "Error distribution") {
 			return r, fmt.Errorf("benchmark %s has failed: %s", args, out)

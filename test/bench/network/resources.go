@@ -129,7 +129,8 @@ func (s *settings) build(ctx context.Context, name, pkg string) (string, error) 
 	return program, cluster.Build(ctx, ".", pkg, program, "-ldflags=-s -w")
 }
 
-// measureEmbedded compares the smallest programs that embed a store.
+// measureEmbedded builds two minimal programs, one that embeds Concord and one that embeds etcd. It compares their size and resource
+// use.
 func (s *settings) measureEmbedded(ctx context.Context) ([]string, error) {
 	var sizes, modules [][]float64
 	var running []*servers
@@ -165,7 +166,7 @@ func (s *settings) measureEmbedded(ctx context.Context) ([]string, error) {
 	}, nil
 }
 
-// startMinimal starts a program from the directory minimal, and waits until its store is ready.
+// startMinimal starts one of the test programs in the directory "minimal", and waits until the program's store is ready.
 func startMinimal(program string) (*cluster.Process, error) {
 	cmd := exec.Command(program, program+"-data")
 	cmd.Stderr = os.Stderr

@@ -80,9 +80,8 @@ func (s *settings) watchingOne(ctx context.Context, plain *servers, prefix bool)
 	return s.changing(ctx, w, plain, func() error { return s.compare(ctx, pair, "put") })
 }
 
-// changing runs the benchmark phase in which the watched keys change. It calls the given function, and writes to the watched keys
-// until that function returns. It then prints the latency of the watch events. It returns an error unless every event arrived
-// exactly once.
+// The method changing runs measure() while it continuously writes to the watched keys. It then prints the latency of the watch events.
+// It fails unless every event has arrived exactly once.
 func (s *settings) changing(ctx context.Context, w *watchers, plain *servers, measure func() error) error {
 	w.reset()
 	before, err := memoryOf(w.c, plain)
@@ -260,8 +259,8 @@ func (w *watchers) neverRead(ctx context.Context, i int) error {
 	return err
 }
 
-// change writes to watched keys in the cluster c until ctx ends. It sends changeRate writes per
-// second. It counts the writes only if c is the cluster with the watches, w.c.
+// change writes changeRate times per second to the cluster c, until ctx ends. It picks random keys among those that w watches. The
+// writes are counted only if the watches are open on this cluster (c == w.c).
 func (w *watchers) change(ctx context.Context, c *servers) error {
 	const putters = 10
 	return runAll(putters, func(i int) error {

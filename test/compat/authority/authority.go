@@ -85,8 +85,8 @@ func (a *Authority) sign(name string, template *x509.Certificate, key *ecdsa.Pri
 	return cert
 }
 
-// Issue creates a certificate for servers and clients on this machine. name is the common
-// name. An earlier certificate with this name is replaced.
+// Issue creates a server and client certificate for localhost, with the given Common Name (CN). It replaces any earlier certificate
+// with that name.
 func (a *Authority) Issue(name string) {
 	a.tb.Helper()
 	a.sign(name, &x509.Certificate{

@@ -26,8 +26,8 @@ func Build(ctx context.Context, module, pkg, file string, flags ...string) error
 	return copyProgram(file, cached)
 }
 
-// BuildCommit extracts a commit of the repository into the new directory source, and writes its
-// program concord to file. Each commit is compiled once per machine.
+// BuildCommit builds the concord executable from a git commit. The last two arguments are a new directory for the source code, and the
+// path for the executable. Each commit is compiled only once per machine.
 func BuildCommit(ctx context.Context, commit, source, file string) error {
 	root, err := Root()
 	if err != nil {

@@ -62,8 +62,8 @@ func mayNeedSpace(kind vfs.OpKind) bool {
 	return slices.Contains([]vfs.OpKind{vfs.OpWrite, vfs.OpAllocate, vfs.OpSync, vfs.OpSyncDir, vfs.OpMkdir, vfs.OpRename}, kind)
 }
 
-// call identifies a file system call across test runs. It counts only the earlier calls of the same kind on the same file, so it
-// does not depend on the scheduling of goroutines that use other files.
+// call identifies a file system call across test runs, for example "the third write to file X". Calls are counted per kind and file, so
+// goroutines that use other files do not affect the count.
 type call struct {
 	kind    vfs.OpKind
 	name    string
@@ -90,7 +90,8 @@ func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	each(t, minCalls, test, *all)
 }
 
-// attemptsPerCall limits the runs for one fault. A run is repeated only if it has passed without making the call of the fault.
+// attemptsPerCall limits how often a test is run to inject one fault. The fault is planned for a specific file system call. If a run
+// passes without making that call, the test is run again.
 const attemptsPerCall = 3
 
 func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bool) {
@@ -117,16 +118,16 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 			}
 		}
 	}
-	// Each run injects its fault at one specific file system call. Accept that some runs never make this call, because the calls of a
-	// member depend a little on the scheduling of its goroutines.
+	// Each run injects its fault at one chosen file system call. A run may never make that call, because goroutine scheduling varies.
+	// Tolerate this in up to a quarter of the runs.
 	if reached < runs*3/4 {
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}
 	t.Logf("%d faults at %d calls; %d runs have not reached their call", reached, len(calls), runs-reached)
 }
 
-// typicalCalls returns the calls of the median of five runs without a fault. A single run can contain a periodic task of the
-// member by chance, whose calls most later runs would not make.
+// typicalCalls returns the file system calls of a typical run without faults. It runs the test five times, and picks the run with the
+// median number of calls. A single run could include a periodic background task by chance.
 func typicalCalls(t *testing.T, test func(*testing.T, *Disk)) []call {
 	t.Helper()
 	var recorded [][]call
@@ -150,14 +151,15 @@ func run(t *testing.T, test func(*testing.T, *Disk), fault Fault, at call, seed 
 	return d
 }
 
-// Disk is the file system of one run. Its field Hook must not be changed.
+// Disk is the in-memory file system for one test run with an injected fault. Do not change Disk.Hook.
 type Disk struct {
 	*vfs.Mem
 	// Rand is a source of random numbers. Its seed depends on the file system call at which this run injects its fault.
 	Rand *rand.Rand
 	// MountPoint, if not empty, is a directory that simulates a mount point: renaming a file to a path outside it fails.
 	MountPoint string
-	// FullFor is the number of further calls that fail after the fault [FullDisk]. The default has no limit.
+	// FullFor says how long the simulated disk stays full after the fault [FullDisk]. It is the number of further file system calls
+	// that fail. By default, the disk stays full forever.
 	FullFor int
 	// OnCrash, if not nil, is called at the moment of a simulated crash. The crash stops only the disk, and the goroutines of
 	// the operation keep running. OnCrash should therefore stop anything else that they could affect.
@@ -181,7 +183,8 @@ func (d *Disk) String() string {
 	return fmt.Sprintf("the fault %q at %v number %d of %s", d.fault, d.at.kind, d.at.earlier+1, d.at.name)
 }
 
-// Rename fails if the file would leave the mount point.
+// Rename renames a file. If d.MountPoint is set and the new path is outside it, Rename fails with EXDEV, like a rename across file
+// systems.
 func (d *Disk) Rename(from, to string) error {
 	if d.MountPoint != "" && !strings.HasPrefix(to, d.MountPoint+"/") {
 		return syscall.EXDEV

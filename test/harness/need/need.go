@@ -11,8 +11,7 @@ import (
 // IsLong reports whether the long tests run. LONG_TESTS=1 has the effect of the tag long, without compiling the tests again.
 var IsLong = hasTagLong || os.Getenv("LONG_TESTS") == "1"
 
-// That skips the test unless ok is true. The last argument names the missing requirement, and appears in the skip message "needs
-// ...".
+// That skips the test unless ok is true. For example, need.That(t, hasGit, "git") skips it with the message "needs git".
 func That(t testing.TB, ok bool, what string) {
 	t.Helper()
 	if !ok {
@@ -32,7 +31,8 @@ func Root(t testing.TB) {
 	That(t, os.Geteuid() == 0, "root")
 }
 
-// EachUser runs a test whose result differs between root and other users as two subtests, of which one is skipped.
+// EachUser runs a test whose result depends on whether the process runs as root. It creates the subtests "user" and "root", and skips
+// the one that does not match the current user.
 func EachUser(t *testing.T, test func(t *testing.T, root bool)) {
 	t.Run("user", func(t *testing.T) {
 		That(t, os.Geteuid() != 0, "a user other than root")

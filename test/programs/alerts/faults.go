@@ -18,13 +18,12 @@ type fault struct {
 	description  string
 	inject, heal func(context.Context) error
 	alerts       []alert
-	// readyzOf is the member whose page /readyz?verbose is checked, or nil if no member runs. One
-	// line of the page must contain the text in the field readyz. If this text starts with "[-]",
-	// the HTTP status must be an error. Otherwise it must be 200.
+	// readyzOf is the member whose page /readyz?verbose is checked, or nil if no member runs. The page must contain the text in the
+	// field readyz. The expected HTTP status is 200, or an error if the text starts with "[-]", which marks a failed check.
 	readyzOf *cluster.Member
 	readyz   string
-	// statusOf is the member to which 'concord cluster status' and 'concord top' connect. One line
-	// of their output must contain the text in the field status.
+	// statusOf is the member against which the test runs 'concord cluster status' and 'concord top'. Their output must contain the text
+	// in the field status.
 	statusOf *cluster.Member
 	status   string
 }

@@ -208,7 +208,7 @@ type stream struct {
 	Closed bool
 }
 
-// page is an HTTP server for the test page. The page reports the state of its event streams to it.
+// page is the HTTP server that serves the test's web page. The browser reports the state of its event streams back to this server.
 type page struct {
 	server   *http.Server
 	listener net.Listener
@@ -250,7 +250,8 @@ func (p *page) Close() { _ = p.server.Close() }
 
 func (p *page) origin() string { return "http://" + p.listener.Addr().String() }
 
-// show inserts the members' endpoints into the test page. The page's last event stream initially connects to endpoints[first].
+// show inserts the members' endpoints into the test's web page. The page opens several event streams. The last argument is the index of
+// the endpoint that the last stream tries first.
 func (p *page) show(endpoints []string, first int) {
 	var members []string
 	for _, e := range endpoints {

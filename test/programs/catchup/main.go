@@ -1,6 +1,5 @@
-// Catchup stops a follower, and writes data that the follower misses. It then restarts the follower behind a network link with
-// limited bandwidth, while clients read and write. The follower must catch up, and the link must carry at most twice the missed
-// data. The program needs root and iproute2.
+// Catchup tests that a follower catches up over a slow network. It stops the follower, writes data, and restarts the follower while
+// clients read and write. The traffic must not exceed twice the size of the missed data. The program needs root and iproute2.
 package main
 
 import (

@@ -57,9 +57,9 @@ func (all events) checkCounter(final string) error {
 	return all.atLeast(counted, "saw")
 }
 
-// checkLock checks that no client has kept the lock after a later holder has acquired it. One late "holds" line is allowed,
-// because a process can be suspended between checking its lock and printing the line. A second late line is an error: it proves
-// that the old holder has checked its lock successfully after losing it.
+// checkLock checks that no two clients have held the lock at once. A client prints "holds" after each successful check of its lock. An
+// old holder may print one more such line, because it can be suspended between the check and the print. A second line proves that a
+// check succeeded after the lock was lost.
 func (all events) checkLock() error {
 	newest, holder, late := 0, "", map[event]bool{}
 	for _, e := range all {

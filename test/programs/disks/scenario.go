@@ -23,8 +23,7 @@ import (
 const (
 	keys      = 20
 	valueSize = 1 << 20
-	// The constant recovery is the time within which a write must succeed after the test has freed
-	// space on the full disk.
+	// A write must succeed within this time after the test has freed space on the full disk.
 	recovery = 30 * time.Second
 )
 
@@ -102,9 +101,8 @@ func (t *test) put(ctx context.Context) error {
 	return err
 }
 
-// writeUntilFull writes until the member rejects a put because the disk is full. It compacts the
-// history regularly, so the member may always be able to free enough space and never reject a put.
-// For this case, writeUntilFull stops after 1000 puts.
+// writeUntilFull writes until the member rejects a put because the disk is full, but at most 1000 times. The disk may never fill up,
+// because the function also compacts the history regularly.
 func (t *test) writeUntilFull(ctx context.Context) error {
 	for range 1000 {
 		err := t.put(ctx)
@@ -177,9 +175,10 @@ func (t *test) checkData(ctx context.Context) error {
 	return nil
 }
 
-// checkHistory checks that the member records changes in its history again, and that each revision is either recorded or
-// reported as missing. It first compacts old revisions to make the next snapshot smaller, because the member writes history
-// only if enough disk space remains for that snapshot.
+// checkHistory checks that the member has resumed recording its history. Each revision must be either recorded or reported as missing.
+//
+// The member records history only if enough disk space remains for its next snapshot. checkHistory therefore compacts first, to make
+// that snapshot smaller.
 func (t *test) checkHistory(ctx context.Context) error {
 	if err := t.compact(ctx); err != nil {
 		return err

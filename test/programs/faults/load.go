@@ -22,8 +22,8 @@ import (
 // short and the linearizability check is fast.
 const keysPerRound = 200
 
-// The test interrupts some client calls on purpose. interruptEvery is the average number of calls per interrupted call. The
-// context of an interrupted call ends after at most maxInterruptDelay.
+// The test deliberately cancels one in interruptEvery client calls, on average. It cancels such a call at most maxInterruptDelay after
+// its start.
 const (
 	interruptEvery    = 20
 	maxInterruptDelay = 2 * time.Millisecond

@@ -112,7 +112,7 @@ func longCondition(i int) string {
 	return fmt.Sprintf("version == %d", i) + strings.Repeat(` || raw matches "\\d{400}"`, 4)
 }
 
-// openExpensiveWatches opens watches that need much memory for their conditions and ranges.
+// openExpensiveWatches opens watches that use much server memory, because they have long filter expressions or many key ranges.
 func (b *badClients) openExpensiveWatches(ctx context.Context) error {
 	var ranges strings.Builder
 	for i := range 64 {

@@ -14,7 +14,7 @@ const omission = "..."
 var (
 	secret  = regexp.MustCompile(`(sk_concord_(?:join_|login_)?)[\w-]{20,}`)
 	lineEnd = regexp.MustCompile(`\r+\n`)
-	// controls matches colours, and text that a terminal overwrites.
+	// controls matches terminal escape sequences, such as colours, and text that is overwritten after a carriage return.
 	controls = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r`)
 	// ids matches IDs, keys and fingerprints. They are replaced before the other varying parts of the output, because their start can look
 	// like a number.

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal is a shell whose output is a pseudo-terminal, because many commands print less to a pipe. The shell is killed when the PID
-// namespace in which the manual page is tested ends.
+// terminal is the shell that runs the examples of a manual page. It writes to a pseudo-terminal, because many commands print less to a
+// pipe. The shell is killed when the test's PID namespace ends.
 type terminal struct {
 	shell *exec.Cmd
 	input io.Writer
@@ -99,8 +99,8 @@ func (t *terminal) result() (output string, code int) {
 	return string(t.output[:m[0]]), code
 }
 
-// await returns the result of the current command when the command has ended, the function enough accepts its output, or the time limit has
-// passed.
+// await waits until the current shell command ends or times out, and returns its output and exit code. It returns earlier if the
+// optional callback returns true for the output so far.
 func (t *terminal) await(enough func(output string) bool) (output string, code int) {
 	eventually(func() bool {
 		output, code = t.result()

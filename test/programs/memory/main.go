@@ -167,7 +167,7 @@ func (r *run) fill() {
 	}
 }
 
-// list reads the keys with six concurrent clients. The member may refuse a result above 64 MiB.
+// list tests large range reads, six at a time. A read of 64 MiB must succeed. The member may refuse the larger reads.
 func (r *run) list() {
 	for _, mib := range []int{64, 90, 180, 1024} {
 		count, errs := int64(mib<<20/(len(r.value)+140)), make([]error, 6)
@@ -185,8 +185,8 @@ func (r *run) list() {
 	}
 }
 
-// replace deletes every eighth key, so that no memory page becomes completely free. It then writes so much data that the
-// learner cannot catch up from the log, and needs a snapshot.
+// replace is a test step that first fragments the member's memory. It deletes every eighth key, so that no memory page becomes
+// completely free. It then writes so much data that the learner needs a snapshot to catch up.
 func (r *run) replace() {
 	for first := 0; first < r.keys; first += 8000 {
 		check(r.write(kv.OpDelete, first, 1000, 8))

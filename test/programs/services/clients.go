@@ -119,7 +119,8 @@ func awaitClients(ctx context.Context, event string, running []*instance) error 
 	for i, c := range realClients {
 		group.Go(func() {
 			errs[i] = cluster.Retry(ctx, patience, func(context.Context) error {
-				// Use a separate timeout instead of the context of Retry, so that its deadline does not replace the last real error.
+				// Give each attempt its own timeout. With the context of Retry, the last attempt could fail with a timeout error, which
+				// would hide the real problem.
 				ctx, cancel := context.WithTimeout(ctx, patience)
 				defer cancel()
 				text, err := c.find(ctx)

@@ -19,9 +19,8 @@ import (
 )
 
 const (
-	// faultInstances is the number of service instances in the test "faults". Concord reports a
-	// mass failure if more than half of the instances fail within 10 s. With this number, the
-	// crashes in the test never reach that threshold.
+	// faultInstances is the number of service instances in the test "faults". With this many, the test crashes at most half of them
+	// within 10 s. If more than half crashed, Concord would assume a mass failure and keep them in DNS.
 	faultInstances = 12
 	queryInterval  = 5 * time.Millisecond
 )

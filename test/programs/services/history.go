@@ -38,8 +38,8 @@ type fault struct {
 	member int
 	leader bool
 	signal syscall.Signal
-	// The field began is the time just before the signal was sent. The field elected is the time
-	// when a new leader was observed. If the signal was sent to a follower, both times are equal.
+	// These are the time just before the test sent the signal to the member, and the time when it saw a new leader. Both are equal if
+	// the member was a follower.
 	began, elected time.Time
 	// The field "resumed" is the time at which the member was restarted or received SIGCONT. The field "current" is the time at which
 	// the member had caught up with the cluster.
@@ -76,8 +76,8 @@ type result struct {
 	missing  []error // a running instance disappeared
 	failed   []error // a query failed, or its response reported a mass failure
 
-	// Each duration is the time from stopping a service instance until no member returns it in DNS. The fields with the suffix InFault
-	// contain the measurements during which a fault affected a member. The other two fields contain the remaining measurements.
+	// These fields record how long a service instance stayed in DNS after a clean exit or a crash. The last two are for measurements
+	// during the failure of a member.
 	cleanExits, crashes, cleanExitsInFault, crashesInFault []time.Duration
 	// The field responses counts the checked responses. The field lagging counts the responses that
 	// contained a stopped instance because the member had not yet caught up after SIGCONT.
@@ -140,7 +140,8 @@ func (h *history) deadline(in *instance) time.Time {
 	return deadline
 }
 
-// checkPresence returns an error if a member omitted a running instance that this member had returned before.
+// checkPresence checks that a running instance never disappears from DNS. Once a member has returned the instance, it must keep
+// returning it until the instance stops.
 func (h *history) checkPresence(in *instance, samples [memberCount][]sample) error {
 	for member := range samples {
 		seen := false
@@ -168,8 +169,8 @@ func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *r
 			if slices.Contains(s.addrs, in.addr) {
 				if s.from.After(last) {
 					last, removed = s.from, s.to
-					// Take the time of the next DNS response, the first without the instance, as the time of the removal. Do so only if its
-					// query followed immediately, because a longer pause means that the member had a fault.
+					// The next DNS response is the first without the service instance, so use its time as the time of the removal. Do
+					// not use it if it came much later, because the member had a fault in between.
 					if i+1 < len(samples) && samples[i+1].from.Sub(s.to) < cleanLimit {
 						removed = samples[i+1].to
 					}

@@ -89,8 +89,8 @@ func (t *test) restartWithGroup(ctx context.Context) error {
 	return t.startMembers(ctx)
 }
 
-// cutOff adds firewall rules that block the peer connections that member n1 opens, and all peer connections to the given
-// members. It waits until the given members have no leader.
+// cutOff isolates the given members with firewall rules, and waits until they have no leader. The rules block all peer connections to
+// these members. They also block the outgoing peer connections of member n1.
 func (t *test) cutOff(ctx context.Context, members ...int) error {
 	rules := "add table inet cut; add chain inet cut out { type filter hook output priority 0; };" +
 		"add rule inet cut out meta skgid " + firstGroup + " tcp dport " + peerPort + " drop;"
@@ -117,8 +117,8 @@ func (t *test) cutOff(ctx context.Context, members ...int) error {
 	return nil
 }
 
-// holdForwarded waits until all DNS resolvers and HAProxy find only the given service instance. It then queries them repeatedly,
-// and returns an error if the result changes.
+// holdForwarded checks that all DNS forwarders and HAProxy direct clients only to the given service instance. It waits for the first
+// success, and then repeats the check the given number of times.
 func holdForwarded(ctx context.Context, want *instance, rounds int, names ...string) error {
 	check := func(ctx context.Context) error {
 		for _, server := range forwarders {

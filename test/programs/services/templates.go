@@ -21,8 +21,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// followExample runs the commands in the comment at the start of a template in deploy. The last command keeps
-// running, and its output is in NAME.log.
+// followExample tests the usage example of a template from the directory deploy/. It runs the shell commands in the template's first
+// comment. The last command keeps running, and writes its output to the file name+".log".
 func (t *test) followExample(name, template string) error {
 	text, err := os.ReadFile(template)
 	if err != nil {

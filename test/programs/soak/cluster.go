@@ -17,7 +17,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// voterZones contains the zones that must each have one voter when the cluster is healthy. This is called the planned shape.
+// voterZones lists the zones that must each have one voter when the cluster is healthy. The test's output calls this layout the
+// "planned shape".
 var (
 	voterZones  = []string{"a", "b", "c"}
 	memberNames = []string{"a1", "a2", "b1", "b2", "c1", "c2", distantZone}
@@ -46,8 +47,8 @@ type testCluster struct {
 	root    client.Config // credentials of the first member
 	writes  cluster.Writes
 
-	// claims counts the checked status responses. claimsAtRisk counts those that arrived while the cluster could not survive
-	// another failure.
+	// These fields count the cluster status responses that the test has verified. claimsAtRisk counts only the responses from times
+	// when the cluster could not survive another failure.
 	claims, claimsAtRisk int
 }
 
@@ -147,7 +148,7 @@ func (c *testCluster) close() error {
 	return errors.Join(append(errs, c.network.close())...)
 }
 
-// checkProcesses returns an error if a process has ended that the program has not killed.
+// checkProcesses returns an error if a member's process has exited although the test did not kill it.
 func (c *testCluster) checkProcesses() error {
 	for _, m := range c.members {
 		if m.Process == nil {

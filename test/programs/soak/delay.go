@@ -78,7 +78,7 @@ func (l *delayedLink) forward(from, to *os.File, delay time.Duration) {
 	})
 }
 
-// close deletes the devices. It does nothing if l is nil.
+// close deletes the two TAP devices of the link. It does nothing if l is nil.
 func (l *delayedLink) close() error {
 	if l == nil {
 		return nil

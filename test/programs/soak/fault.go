@@ -145,7 +145,8 @@ func move(c *testCluster, m *member) error {
 	return errors.Join(c.network.SetAddr(m.host, m.ip), c.connect(m))
 }
 
-// eraseData deletes the data directory. The settings and keys remain, as they do in /etc.
+// eraseData deletes the member's data directory. It keeps the settings and the cryptographic keys, which a real installation stores
+// separately in /etc.
 func eraseData(_ *testCluster, m *member) error {
 	dir := filepath.Join(m.dir, "data")
 	if _, err := os.Stat(dir); err != nil {
@@ -162,9 +163,10 @@ type fault struct {
 	failed   []string  // member IDs that cannot acknowledge the log during the fault
 }
 
-// newFault selects the members that a fault affects. The cluster must be healthy, with one voter per zone. Two out of three faults that
-// affect a single member hit a voter. The same seed selects the same zones and roles; the cluster decides which member of a zone is the
-// voter.
+// newFault randomly selects the members that a fault affects. The cluster must be healthy, with one voter per zone. A fault for one
+// member hits a voter with probability 2/3.
+//
+// rng selects a zone and a role, not a specific member, because the cluster itself decides which members vote.
 func (c *testCluster) newFault(k kind, shape *client.ClusterStatus, rng *rand.Rand) *fault {
 	f := &fault{kind: k}
 	if k.length == untilEither {

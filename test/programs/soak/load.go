@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// Each writer has one write in progress at most, and pauses after it.
+// These constants define the test load. Each writer goroutine sends one write at a time, and sleeps for writePause between two writes.
 const (
 	writers    = 3
 	writePause = 100 * time.Millisecond

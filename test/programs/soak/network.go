@@ -62,7 +62,7 @@ func nft(commands ...string) error {
 	return err
 }
 
-// ports returns the nft set of the ports of br0 that lead to the members.
+// ports lists the ports of the network bridge br0 that lead to the given members. The result is an nftables set, such as "{ p1, p2 }".
 func ports(members []*member) string {
 	var names []string
 	for _, m := range members {
@@ -80,7 +80,7 @@ func (n *network) cut(members []*member) error {
 	return n.drop(fmt.Sprintf("iifname %s oifname != %[1]s", ports(members)), fmt.Sprintf("iifname != %s oifname %[1]s", ports(members)))
 }
 
-// blockIncoming closes the ports of the members for Raft and gossip, like a firewall. Their own connections still work.
+// blockIncoming drops the traffic to the Raft and gossip ports of the given members. Their outgoing connections still work.
 func (n *network) blockIncoming(members []*member) error {
 	return n.drop("oifname " + ports(members) + " meta l4proto { tcp, udp } th dport { 2380, 7946 }")
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/client"
 )
 
-// awaitShape waits until each member reports the expected voters and learners (see voterZones) and accepts a write, and the autopilot plans
-// no change. It returns the status of one member, and the last deviation from the expected membership that it has seen.
+// awaitShape waits until the membership has settled. Each member must report the expected voters and learners, and accept a write. The
+// autopilot must plan no change. The results are the status of one member, and the error text of the last failed check.
 func (c *testCluster) awaitShape(ctx context.Context) (status client.ClusterStatus, last string, err error) {
 	err = c.await(ctx, func(ctx context.Context) (err error) {
 		if status, err = c.checkMembers(ctx); err != nil {
@@ -55,9 +55,9 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	return all[0], err
 }
 
-// isLongPause reports whether the autopilot will wait too long for this test before it moves the leadership back to the configured
-// leader zone. Such a wait occurs if the voter in that zone has often failed as the leader. The parameter is the autopilot's
-// explanation from the cluster status.
+// isLongPause reports whether this test would have to wait too long for a leader in the preferred zone. The autopilot delays a
+// leadership transfer to a voter that has often failed as leader. The argument is the autopilot's explanation, taken from the cluster
+// status.
 func isLongPause(judgement string) bool {
 	_, left, _ := strings.Cut(judgement, "must wait for another ")
 	pause, _ := time.ParseDuration(left)

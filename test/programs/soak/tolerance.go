@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/client"
 )
 
-// role is the actual state of one member in the member list, as the test knows it from the injected faults.
+// role describes one member of the cluster. Its field "failed" is based on the faults that the test has injected.
 type role struct {
 	name, zone    string
 	voter, failed bool

@@ -108,7 +108,8 @@ func (p program) parseHelp(ctx context.Context, path []string) (*command, error)
 	return c, nil
 }
 
-// unlistedFlags contains the flags that a released command may accept although its help omits them.
+// unlistedFlags contains flags that may be hidden from a command's help. The test tries each of them to find out whether the command
+// accepts it.
 var unlistedFlags = []string{"--expect", "--level", "--prefix", "--slow-reader", "--slow-request", "--timeout"}
 
 // listCommands returns one line of text for each CLI command, each flag and each setting that the program accepts. The package

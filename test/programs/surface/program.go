@@ -27,8 +27,8 @@ func (p program) run(ctx context.Context, env []string, args ...string) (string,
 	return string(out), err
 }
 
-// parse lets a command parse a flag and exit. The flag is the last argument, so that a flag without
-// a value cannot take another argument as its value.
+// parse tests whether a command accepts a flag, by running "COMMAND --help FLAG". The flag comes last, so that it cannot consume --help
+// as its value.
 func (p program) parse(ctx context.Context, path []string, flag string) (string, error) {
 	exit := "--help"
 	if slices.Equal(path, []string{"etcd"}) {
@@ -43,8 +43,7 @@ var samples = []struct{ typ, value string }{
 	{"string", "text"}, {"int", "7"}, {"duration", "3s"}, {"urls", "http://127.0.0.1:7"},
 }
 
-// probeType returns the type of a flag according to the values that the command accepts, or "" if
-// the command accepts none.
+// probeType finds out the type of a flag by passing sample values to the command. It returns "" if the command accepts none of them.
 func (p program) probeType(ctx context.Context, path []string, flag string) string {
 	switch out, err := p.parse(ctx, path, flag); {
 	case err == nil:
@@ -67,7 +66,7 @@ func (p program) loadSettings(ctx context.Context, env []string, file string) st
 	return out
 }
 
-// etcdTypes returns the result of probeType for each of these flags of 'concord etcd'.
+// etcdTypes returns the value type of each given flag of 'concord etcd'. It finds the types by trying sample values; see probeType.
 func (p program) etcdTypes(ctx context.Context, flags []string) []string {
 	types := make([]string, len(flags))
 	var group errgroup.Group

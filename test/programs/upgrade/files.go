@@ -13,9 +13,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
-// openFiles lets the released program write a data directory and a backup, and reads a key from each with the new program. A
-// release that supports the history also has 'init --start', profiles and scheduled backups. The new program must accept the
-// files of these features too.
+// openFiles checks that the new version of Concord can read a data directory and a backup that the old release has written. If the old
+// release supports them, it also checks the files of 'init --start', profiles and scheduled backups.
 func (t *upgradeTest) openFiles(ctx context.Context) error {
 	addr, release, err := loopback.Reserve()
 	if err != nil {
@@ -53,8 +52,8 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 	return nil
 }
 
-// withMember starts a member, and then runs each of the given concord commands until it succeeds. The parameter "start" contains
-// the member's command-line arguments.
+// withMember starts a member with the command-line arguments in "start". It then runs the given concord commands in order, and retries
+// each one until it succeeds.
 func (t *upgradeTest) withMember(ctx context.Context, program, start string, commands []string) (err error) {
 	command := func(args string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, program, strings.Fields(args)...)

@@ -89,7 +89,7 @@ func (t *upgradeTest) replace(ctx context.Context, program string, members ...*c
 	return nil
 }
 
-// awaitAdvice waits until the field can_replace in the cluster status is true.
+// awaitAdvice waits until the cluster status says that a member can be replaced (the field can_replace).
 func (t *upgradeTest) awaitAdvice(ctx context.Context, m *cluster.Member) error {
 	err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
 		a, err := t.advice(ctx)
@@ -104,8 +104,8 @@ func (t *upgradeTest) awaitAdvice(ctx context.Context, m *cluster.Member) error 
 	return nil
 }
 
-// stopWhenAdvised stops m as soon as the field can_replace in the cluster status is true. It then checks that this field is false while m
-// is stopped, unless another member has replaced m as a voter.
+// stopWhenAdvised waits until the cluster reports that a member may be stopped for an upgrade (can_replace), and then stops m. It
+// checks that can_replace turns false. This check is skipped if m is now a learner.
 func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
 	start := time.Now()
 	if err := t.awaitAdvice(ctx, m); err != nil {

@@ -17,8 +17,8 @@ import (
 // lastRelease is the commit of the newest released version.
 const lastRelease = "bdbc6257"
 
-// writePause is the pause between two writes of a client during the upgrade from the newest release. That test is longer than
-// those for older releases, and without the pause it takes minutes on a busy machine.
+// writePause is the pause between a client's writes in the test that upgrades from the newest release. This is the longest of the
+// upgrade tests. Without the pause, it takes minutes on a busy machine.
 const writePause = 40 * time.Millisecond
 
 // damageLine matches a line of a log in which a member reports damaged, lost or different data.
@@ -70,7 +70,8 @@ func (t *upgradeTest) checkAndReplace(ctx context.Context, m *cluster.Member, pr
 	return m.Start()
 }
 
-// checkUndamaged returns an error if a member has another ID than in ids, has renamed its data, or has reported damage.
+// checkUndamaged checks that no member has treated its data as damaged. Each member must still have its ID from ids. It must not have
+// moved its data aside or logged any damage.
 func (t *upgradeTest) checkUndamaged(ctx context.Context, ids map[string]string) error {
 	now, err := t.memberIDs(ctx)
 	if err != nil {

@@ -36,8 +36,8 @@ const (
 	// jsonGrowth is the factor by which the size limit of a JSON request exceeds that of a protobuf request. JSON is larger because
 	// base64 encodes 3 bytes as 4, and numbers grow even more.
 	jsonGrowth = 2
-	// jsonElementsPerOp is the maximum number of opening braces and commas per operation
-	// of a JSON transaction. A range request with all fields has 16.
+	// jsonElementsPerOp is how many opening braces and commas a JSON transaction may contain per permitted operation. A range request
+	// with all its fields has 16.
 	jsonElementsPerOp = 16
 )
 
@@ -49,8 +49,8 @@ type Limits interface {
 	// LimitBody replaces r.Body with a reader that enforces the server's limits. It is for a request that contains a single message,
 	// which may have at most maxBytes bytes. The caller must call release when the request has ended.
 	LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int64) (release func())
-	// LimitStreamBody is like LimitBody, for a request that contains many messages. The reader must call the method MessageComplete of
-	// the new r.Body after each message. The function abort must end the request.
+	// LimitStreamBody is like LimitBody, for a request that contains many messages. After reading each message, the caller must call
+	// MessageComplete on the new r.Body. The caller provides abort(), which must end the request.
 	LimitStreamBody(r *http.Request, abort func()) (release func())
 	// ResponseSentFunc returns a function that the gateway calls each time it has sent a response of a stream on the given
 	// connection. The function releases the memory that was reserved for the response.
@@ -67,7 +67,7 @@ type Gateway struct {
 	limit  int64 // bytes per request body, or per message of a stream
 	limits Limits
 
-	// The context stopping ends when websockets must stop reading requests. The context killed ends when websockets must
+	// These contexts shut down the websockets in two steps. When the first ends, they stop reading requests. When the second ends, they
 	// close.
 	stopping, killed  context.Context
 	stopReading, kill context.CancelFunc
@@ -77,9 +77,8 @@ type Gateway struct {
 	windows    sync.Map // from the gate.ConnID of a client to the *window of its stream
 }
 
-// New returns a gateway. The caller must serve gRPC on its [Gateway.Listener]. limit is the maximum
-// size of a protobuf request, and elements the maximum number of comparisons and operations in a
-// transaction and its nested transactions.
+// New returns a gateway. The caller must run a gRPC server on [Gateway.Listener]. "limit" is the maximum size of a protobuf request.
+// "elements" is the maximum number of comparisons and operations per transaction, including nested transactions.
 func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gateway, error) {
 	g := &Gateway{gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, limits: limits}
 	g.stopping, g.stopReading = context.WithCancel(context.Background())
@@ -104,7 +103,8 @@ func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gatewa
 // Listener returns the in-process listener on which the gateway calls the gRPC methods.
 func (g *Gateway) Listener() net.Listener { return g.pipe }
 
-// connMetadata returns the gRPC metadata for r: the ID of the client's connection, and the author from the headers of r.
+// connMetadata returns the gRPC metadata for the HTTP request r. It contains the ID of the client's connection, and the headers that
+// say who makes the change ([kv.Author]).
 func connMetadata(_ context.Context, r *http.Request) metadata.MD {
 	md := metadata.New(wire.AuthorHeaders(new(wire.StatedAuthor(r.Header.Values))))
 	md.Set(etcdapi.ConnHeader, strconv.FormatUint(uint64(gate.ConnOfRequest(r.Context())), 10))
@@ -151,8 +151,8 @@ type httpResponse struct {
 
 type dynamicCall func(context.Context, protoreflect.MethodDescriptor, proto.Message, httpResponse) error
 
-// serveDynamic decodes a request for the gRPC method m and calls serve, as the
-// generated code does for the other services.
+// serveDynamic handles an HTTP request for a gRPC method m that has no generated gateway code. It decodes the request and passes it to
+// the callback.
 func (g *Gateway) serveDynamic(w http.ResponseWriter, r *http.Request, m protoreflect.MethodDescriptor, serve dynamicCall) {
 	in, out := runtime.MarshalerForRequest(g.mux, r)
 	ctx, err := runtime.AnnotateContext(r.Context(), g.mux, r, lockpb.FullMethod(m), runtime.WithHTTPPathPattern(lockpb.Route(m)))

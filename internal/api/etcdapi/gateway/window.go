@@ -20,7 +20,7 @@ const WindowMessages = 4
 // that counts the messages in transit.
 type window struct{ requests, responses chan struct{} }
 
-// enter waits until another message can be sent. It returns false if ctx ends first.
+// enter acquires one slot of a semaphore that limits the messages in transit. It returns false if ctx ends first.
 func enter(ctx context.Context, messages chan struct{}) bool {
 	select {
 	case messages <- struct{}{}:
@@ -72,7 +72,7 @@ func (g *Gateway) LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	return stream
 }
 
-// QueuedRequests returns the number of messages that are in transit to the handlers of all streams.
+// QueuedRequests returns how many request messages are on their way from the gateway to the gRPC handlers, summed over all streams.
 func (g *Gateway) QueuedRequests() (n int) {
 	for _, w := range g.windows.Range {
 		n += len(w.(*window).requests)

@@ -67,8 +67,8 @@ type combinedCall struct {
 	kind   extension.ItemKind
 	result mem.BufferSlice
 	unsent [][]byte
-	// These arrays are the backing storage for the buffer list of the request and for the slice unsent. They avoid separate
-	// allocations.
+	// These are the initial backing arrays for the call's request buffers and unsent data. They avoid an allocation if there is only
+	// one buffer.
 	requestList [1]mem.Buffer
 	unsentList  [1][]byte
 }
@@ -338,8 +338,8 @@ func (s *combinedStream) sendResults() {
 	}
 }
 
-// fill appends the results of the given calls to batch, in order, until batch is full. The returned slice sent contains the calls whose
-// results are now completely appended. If batch ends with only a part of a result, fill returns that call as unfinished.
+// fill appends the results of the waiting calls to the batch, in order, until the batch is full. It returns the batch, and the calls
+// whose results need no further batch. The third return value is the call whose result fit only partly, or nil.
 func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, sent []*combinedCall, unfinished *combinedCall) {
 	for i, c := range waiting {
 		var data []byte

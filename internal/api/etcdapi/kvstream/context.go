@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// callContext is the context of one call on a stream of the gRPC method Combined. It has no timer and is not registered with its
-// parent context. Instead, the stream calls cancel at the deadline and when the parent context ends.
+// callContext is a lightweight context for one of the calls that share a gRPC stream. It has no timer and does not monitor its parent.
+// The stream cancels it when the deadline passes or the parent context ends.
 type callContext struct {
 	parent   context.Context
 	deadline time.Time // zero if the call has none

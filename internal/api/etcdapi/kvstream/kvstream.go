@@ -20,15 +20,14 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// MinStreams is the number of concurrent streams per connection that a server should at least allow if it offers the service KVStream.
-// The open streams of KVStream count towards the server's limit, so with a lower limit, other calls on the same connection might have
-// to wait for a free stream.
+// MinStreams is the lowest recommended limit of concurrent streams per connection, for a server that offers KVStream. The open streams
+// of KVStream use up a part of that limit. With a lower limit, other calls might have to wait for a free stream.
 const MinStreams = 256
 
 // Limits applies the limits of the server to the streams.
 type Limits interface {
-	// ServeCalls applies the server's limits to a new stream, sends the stream's header and calls serve. The arguments requests and
-	// responses of serve are both wrappers of stream. The context of responses is canceled if the client stops reading.
+	// ServeCalls applies the server's limits to a new stream, and sends the stream's header. It then calls serve(requests, responses);
+	// both arguments wrap the stream. responses.Context() is canceled if the client stops reading.
 	ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error
 	// Go runs f in a goroutine for which the server waits when it stops.
 	Go(f func())
@@ -36,7 +35,7 @@ type Limits interface {
 	CallMemory(ctx context.Context) Memory
 }
 
-// Memory counts the memory of a connection towards the memory limit of the member.
+// Memory tracks how much memory a connection uses, so that the member can enforce its memory limit.
 type Memory interface {
 	// ReserveCall reserves memory for a call whose request has requestBytes bytes, and returns the number of reserved bytes. It
 	// returns 0 if the server has too little memory left for clients.
@@ -53,9 +52,11 @@ type kvStreams struct {
 	workers  *workers
 }
 
-// Add returns a registrar that registers services with s. When it registers the service KV, it also registers KVStream,
-// whose streams end when the context stopping ends. codec must be the codec of the server. If a message has the method
-// KeepEncoded, codec must pass the data to this method instead of decoding the data.
+// Add wraps s, so that registering the gRPC service KV also registers the service KVStream. All streams of KVStream end when the given
+// context ends.
+//
+// codec must be the server's codec. If a message type has a KeepEncoded method, the codec must pass the raw bytes to that method
+// instead of decoding them.
 func Add(stopping context.Context, s grpc.ServiceRegistrar, codec encoding.CodecV2, l Limits) grpc.ServiceRegistrar {
 	return &kvStreams{s, codec, l, stopping, newWorkers(stopping, l.Go)}
 }
@@ -114,7 +115,7 @@ type kvStream struct {
 	handle              grpc.MethodHandler
 	requests, responses grpc.ServerStream
 
-	// busy guards end, and is locked while a request is executed and answered.
+	// The mutex busy is held while a request is executed and answered. It also guards the field "end".
 	busy sync.Mutex
 	// end is the final status of the stream. After it is set, no request is executed.
 	end error

@@ -7,8 +7,7 @@ import (
 )
 
 const (
-	// maxIdleWorkers limits the number of idle goroutines, because the memory of their stacks is not counted for any
-	// connection.
+	// maxIdleWorkers limits the number of idle goroutines. Their stacks use memory that the limits per connection do not cover.
 	maxIdleWorkers = 1024
 	maxIdleTime    = time.Second
 )
@@ -21,12 +20,12 @@ type workers struct {
 	mu sync.Mutex
 	// idle contains the channel on which each idle goroutine waits for a task.
 	idle []chan func()
-	// timer calls the method endIdle. It is nil if no goroutine has become idle since endIdle last ran.
+	// timer stops the idle goroutines when it fires; see endIdle. It is nil if no goroutine has become idle since it last fired.
 	timer *time.Timer
 }
 
-// newWorkers returns a pool that starts its goroutines with spawn. After the context stopping has ended, the pool keeps no
-// idle goroutines.
+// newWorkers returns a pool of goroutines. The pool calls spawn to start each goroutine. Once the given context has ended, idle
+// goroutines exit.
 func newWorkers(stopping context.Context, spawn func(func())) *workers {
 	w := &workers{spawn: spawn, stopping: stopping}
 	context.AfterFunc(stopping, w.endIdle)

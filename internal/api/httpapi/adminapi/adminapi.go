@@ -207,8 +207,8 @@ func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
 	m, err := a.find(ctx, which.Member)
-	// A client retries a removal whose outcome is unknown. It takes the error "not found" as proof of the removal, and may then
-	// destroy the member. Therefore return this error only after a majority has stored the removal.
+	// Before reporting "not found", wait until a majority has stored the recent membership changes. This request may be the retry of a
+	// removal. The client then takes "not found" as success, and may destroy the member.
 	if errors.Is(err, kv.ErrMemberNotFound) && a.caps.AwaitMemberChanges != nil {
 		err = cmp.Or(a.caps.AwaitMemberChanges(ctx), err)
 	}

@@ -70,9 +70,8 @@ func rejectSecret() error {
 		"use the ID or name of the token; revoke the token if other people can read this command or request")
 }
 
-// findToken returns the access token whose ID, SHA-256 or name is the given text. It searches the
-// IDs first, because a user could otherwise hide a token by using its ID as the name of another
-// token.
+// findToken looks up an access token by its ID, SHA-256 hash or name. IDs take precedence over names. Otherwise, a user could hide
+// token A by naming token B after A's ID.
 func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (found kv.AccessToken, err error) {
 	if trust.IsSecret(text) {
 		return found, rejectSecret()

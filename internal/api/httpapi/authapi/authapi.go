@@ -25,7 +25,7 @@ type Config struct {
 
 	// OIDC verifies logins through OpenID Connect issuers. It is nil if the member does not support such logins.
 	OIDC *oidc.Service
-	// Exchange is [oidc.Service.Exchange] with a check that authentication is on.
+	// Exchange returns a login for the JWT of a workload; see [oidc.Service.Exchange]. It fails if authentication is disabled.
 	Exchange func(ctx context.Context, jwt, token string) (oidc.Login, error)
 	// Admit rejects a login after too many failed logins from the client's address. The caller passes the result of the
 	// login to done.

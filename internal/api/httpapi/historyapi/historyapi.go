@@ -85,9 +85,8 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// stateRevision returns the revision that a request selects. The arguments rev and at are the names of two query parameters: the
-// first selects a revision by number, and the second by time. The result is 0 if the request has neither. stateRevision also
-// returns the error of any invalid parameter that was read from p earlier.
+// stateRevision returns the revision that a request asks for, or 0 if it asks for none. The request can give a revision number or a
+// time. The two string arguments name the query parameters for these. Any earlier parsing error in p is returned too.
 func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.Revision, error) {
 	number, t := kv.Revision(p.Positive(rev)), p.time(at)
 	if p.Has(rev) && p.Has(at) {

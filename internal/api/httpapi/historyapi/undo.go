@@ -92,8 +92,8 @@ func withResumption(err error, r *history.UndoRequest, res *history.UndoResult) 
 	return kv.WithNextStep(err, fmt.Sprintf("the undo has written the revisions %v; to resume it, send %s", res.Revisions, text[:len(text)-1]))
 }
 
-// serialStore executes one transaction at a time. An undo reads keys concurrently, which the store of a request
-// does not support.
+// serialStore wraps a store so that only one transaction runs at a time. The store of an HTTP request is not safe for concurrent use,
+// but an undo reads keys concurrently.
 type serialStore struct {
 	kv.Store
 	kv.SchemaAdmin // used only after a schema has rejected a write

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// maxClockDifference is the maximum difference between the clocks of the new machine and this member. It is far below
-	// one hour, because the validity of a new certificate starts one hour before its creation.
+	// maxClockDifference is how far the clock of a joining machine may differ from this member's clock. New certificates are backdated
+	// by one hour, so the limit must be well below that.
 	maxClockDifference = 10 * time.Minute
 	// quorumTimeout is the time for which a request waits for a leader.
 	quorumTimeout = 3 * time.Second
@@ -107,8 +107,8 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 		return out, err
 	}
 	if err := c.addRootToken(ctx, rootToken, body.Name); err != nil {
-		// Wrap kv.ErrUnavailable, which reports an unknown outcome, because the request has already consumed one use of the join
-		// token.
+		// The request is partly done: it has already spent one use of the join token. Therefore wrap kv.ErrUnavailable, which tells the
+		// client that the outcome is unknown.
 		return out, fmt.Errorf("register the root token of %s: %v: %w", body.Name, err, kv.ErrUnavailable)
 	}
 	c.Logger.Info("sent the keys of the cluster to a machine with a join token", "name", body.Name, "address", r.RemoteAddr)
@@ -120,9 +120,11 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 
 const newToken = "run 'concord cluster invite' on a member for a new token"
 
-// keysFor returns the cluster's secrets for a joining machine, but only if its join token was created under the current certificate
-// authority. token.Pin identifies the authority of the join token. A client cannot forge token.Pin: the cluster accepts a join token
-// only if it stores matching access tokens, and none match a modified join token; see [invitation.Token.Entries].
+// keysFor returns the cluster's secrets for a joining machine. It fails if the certificate authority (CA) was replaced after the join
+// token was created.
+//
+// To detect this, it compares the current CA with the CA hash in token.Pin. A client cannot forge this hash, because any change makes
+// the token invalid; see [invitation.Token.Entries].
 func (c *Config) keysFor(token *invitation.Token) (Keys, error) {
 	keys, err := c.Keys()
 	if err != nil {
@@ -152,8 +154,8 @@ func (c *Config) checkRequest(r *wire.JoinRequest) (token invitation.Token, root
 	if rootToken, err = wire.ToTokenID(r.RootToken); err != nil {
 		return token, rootToken, err
 	}
-	// Check the expiry of the join token with the local clock. The cluster stores access tokens for the join token, and these also
-	// expire. That is not sufficient, because they expire in cluster time, which stops while the cluster is down.
+	// Check the join token's expiry with the wall clock. Its expiry in the store is not enough: the store uses cluster time, which
+	// stops while the cluster is down.
 	now, other := time.Now(), time.Unix(r.Time, 0)
 	switch {
 	case r.Name == "" || len(r.Name) > maxNameBytes || strings.ContainsFunc(r.Name, unicode.IsControl):
@@ -174,8 +176,9 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MS
 
 var errUsedUp = kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token is used up or was revoked"), newToken)
 
-// unusedEntries returns the IDs of the access tokens that represent the remaining uses of a join token, one access token per use. Only
-// access tokens with the role root count, because otherwise a caller with the role concord:auth could create its own join token.
+// unusedEntries returns one ID for each remaining use of a join token. The cluster stores each use as an access token with the role
+// root. Access tokens without that role are ignored. Otherwise, a user who may only manage tokens (role concord:auth) could forge a
+// join token.
 func (c *Config) unusedEntries(ctx context.Context, token *invitation.Token) (unused []kv.TokenID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
@@ -194,8 +197,8 @@ func (c *Config) unusedEntries(ctx context.Context, token *invitation.Token) (un
 	return unused, nil
 }
 
-// errNoMajority does not wrap [kv.ErrUnavailable], because that error would tell the client that a use of its join token may
-// have been consumed.
+// errNoMajority rejects a join request while the cluster has no quorum. It must not wrap [kv.ErrUnavailable], which means "outcome
+// unknown". The client would then assume that its join token may have been used.
 var errNoMajority = kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member cannot reach a majority of the voters"),
 	"start the missing members, which 'concord cluster status' names, and repeat the command")
 
@@ -216,8 +219,8 @@ func (c *Config) checkName(ctx context.Context, name string) (members []wire.Mem
 	return members, nil
 }
 
-// asInvitation calls change with the permissions of a join token. unused contains the IDs of the access tokens that represent the
-// remaining uses of the join token. The first of these access tokens that still exists becomes the caller.
+// asInvitation runs the callback with the permissions of a join token. A join token for n uses is stored as n access tokens.
+// asInvitation tries the given access tokens in order, until the cluster accepts one.
 func (c *Config) asInvitation(ctx context.Context, unused []kv.TokenID, change func(context.Context, kv.TokenID) error) error {
 	for _, id := range unused {
 		caller, err := c.Capabilities.Auth.TokenCaller(ctx, id)
@@ -231,8 +234,8 @@ func (c *Config) asInvitation(ctx context.Context, unused []kv.TokenID, change f
 	return errUsedUp
 }
 
-// consume uses up one use of a join token, by revoking one of the access tokens in unused. If several requests try to revoke the
-// same access token, only one succeeds.
+// consume counts one use of a join token. The cluster stores one access token per remaining use, and consume revokes one of them. Two
+// concurrent requests cannot consume the same use, because only one revocation succeeds.
 func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 	err := c.asInvitation(ctx, unused, func(ctx context.Context, id kv.TokenID) error {
 		_, err := c.Capabilities.AccessTokens.RevokeAccessToken(ctx, id)
@@ -245,7 +248,8 @@ func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
-	// Record the cluster itself as the author of this change. The previous audit record already names the join token.
+	// Name the cluster itself as the creator of the root token in the audit log. The previous audit record already names the join token
+	// that the machine has used.
 	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
 	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)

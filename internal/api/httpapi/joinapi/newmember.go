@@ -84,7 +84,8 @@ func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest, unused []
 	tokens := c.Capabilities.AccessTokens
 	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}
 	own.ID = sha256.Sum256([]byte(own.Name + "\n" + strings.Join(r.PeerAddrs, ",")))
-	// Change one bit of the hash, so that no known secret matches the ID and nobody can log in with this token.
+	// A token's ID is the hash of its secret, so the guessable text hashed above would work as the secret. Flip one bit of the ID to
+	// prevent this.
 	own.ID[0] ^= 1
 	err = c.asInvitation(ctx, unused, func(ctx context.Context, _ kv.TokenID) error {
 		_, _, err := tokens.CreateToken(ctx, own)

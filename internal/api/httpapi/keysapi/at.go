@@ -104,8 +104,8 @@ func (s *pastStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, erro
 
 const gapHeader = "Concord-History-Gap"
 
-// clockInterval is the time for which a reading of the cluster time is reused. Within this interval, [clock] adds the elapsed local
-// time to the reading. Afterwards, it writes a log entry to get a new reading.
+// clockInterval limits how often [clock] asks for the cluster time, which costs a log entry. In between, clock adds the elapsed local
+// time to the last result.
 const clockInterval = time.Second
 
 // clock provides the current cluster time. The timestamp of the last log entry is not sufficient:

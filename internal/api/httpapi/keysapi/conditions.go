@@ -175,9 +175,9 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// If the key has changed, make the transaction fail with an error, by writing with a lease that does not exist.
-			// Otherwise the store would save the result of the conflict under the request ID, and return this saved result for the
-			// next attempt. The store does not save errors.
+			// If the comparison fails, force an error by writing with a lease that does not exist. The store saves the result for each
+			// request ID, unless it is an error. If the failed comparison were saved, each retry would get that result instead of
+			// running again.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)
@@ -200,8 +200,8 @@ func (c *conditions) update(
 // the lease.
 func missingLease() kv.LeaseID { return kv.LeaseID(rand.Int64() | 1) }
 
-// storedResult returns the saved result of op if an earlier request with the same request ID has executed op. Otherwise it
-// returns the error refusal.
+// storedResult checks whether a refused request is only a retry. If an earlier request with the same request ID has executed op,
+// storedResult returns the saved result. Otherwise it returns the error that it was given.
 func storedResult(r *httpapi.Request, op *kv.Op, refusal error) (kv.TxnResult, error) {
 	if r.Seed() == nil || kv.CodeOf(refusal) != kv.FailedPrecondition {
 		return kv.TxnResult{}, refusal

@@ -16,7 +16,8 @@ const (
 	maxInterval      = 10 * time.Second // the stream must send keep-alives
 )
 
-// combiner collects the last change of each key until an interval has passed. The mutex of the watch guards it.
+// combiner merges the changes that a watch sees during one time interval into a single event. It keeps only the last change of each
+// key. watch.mu guards it.
 type combiner struct {
 	interval time.Duration
 	timer    *time.Timer // nil unless an interval is running
@@ -61,8 +62,8 @@ func (c *combiner) add(ev *kv.Event) {
 	last.KV.Key, last.KV.Value = key, nil
 }
 
-// combine adds the changes of a revision to the next combined event. If the timer for an interval is not running, combine sends the
-// event at once. The caller holds mu.
+// combine collects the changes of a revision, so that the client receives one event per interval. If no interval is in progress, it
+// sends the changes at once. The caller holds mu.
 func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) error {
 	c := ws.combiner
 	if len(events) == 0 && !progress {

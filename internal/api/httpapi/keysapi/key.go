@@ -139,8 +139,9 @@ func readValue(r *httpapi.Request) ([]byte, error) {
 	return wire.RequiredBytes("value", v.Value, v.ValueBase64)
 }
 
-// createdAt reports whether the key was created at revision rev. It returns false if rev is compacted. It reads the key separately, after
-// the client's write. If the read were part of the client's transaction, the client would need read permission to write a key.
+// createdAt reports whether the key was created at revision rev. It returns false if rev is compacted.
+//
+// This read is separate from the client's transaction, so that the client can write a key without permission to read it.
 func (a *api) createdAt(key []byte, rev kv.Revision) bool {
 	res, err := a.Store.Range(context.Background(), kv.Range{Key: key, Revision: rev, Level: kv.Eventual, KeysOnly: true, NoCount: true})
 	return err == nil && len(res.KVs) == 1 && res.KVs[0].CreateRevision == rev

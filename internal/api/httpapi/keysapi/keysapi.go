@@ -31,9 +31,8 @@ type api struct {
 	clock   clock
 }
 
-// A request can specify a key in the URL path (the route singlePath) or in the query parameter
-// "key" (the route allPath). The parameter is needed because clients and proxies modify some keys
-// when they are part of a path.
+// A request can name a key in two ways: /v1/keys/KEY or /v1/keys?key=KEY. The second form exists because clients and proxies rewrite
+// some URL paths.
 const (
 	singlePath = "/v1/keys/{key...}"
 	allPath    = "/v1/keys"
@@ -106,8 +105,8 @@ func (a *api) readParams(ctx context.Context, p *httpapi.Params) (rev kv.Revisio
 	return rev, level, p.Err()
 }
 
-// appendKey appends a key as a JSON object. now is the cluster time; if it is 0, the object does not
-// contain the remaining time of the key.
+// appendKey appends k to out as a JSON object. It computes the key's remaining TTL from "now", the current cluster time. If that time
+// is 0, it omits the remaining TTL.
 func appendKey(out []byte, k *kv.KeyValue, now kv.Time, value bool) []byte {
 	return append(appendFields(append(out, '{'), k, now, value), '}')
 }

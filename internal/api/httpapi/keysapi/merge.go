@@ -2,9 +2,9 @@ package keysapi
 
 import "github.com/concord-kv/concord/kv"
 
-// merge delivers the batch b, which comes from s, the store watch of one range. The batches of all
-// ranges are delivered in revision order, and changes of the same revision form one event. merge
-// blocks until b is delivered, so at most one batch per range is in memory. The caller holds mu.
+// merge combines the watches of several key ranges into one stream, in revision order. Changes with the same revision become one event.
+// Each call adds the batch b from the watch s, and blocks until b is delivered. So at most one batch per range is in memory. The caller
+// holds mu.
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
 		s.synced = max(s.synced, b.Revision)
@@ -34,9 +34,8 @@ func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	return true
 }
 
-// deliverPending sends pending changes to the client. An event stream has one store watch per key range, and the changes of a revision
-// are sent only after all these watches have reached the revision. If there is nothing to send and the argument progress is true,
-// deliverPending sends an event that reports only the revision. It returns false if the stream has ended.
+// deliverPending sends the events of each revision that all watches of the stream have reached. The stream has one watch per key range.
+// If there is nothing to send and the argument is true, it sends a progress event instead. It returns false if the stream has ended.
 func (ws *watch) deliverPending(progress bool) bool {
 	for {
 		rev, complete := ws.nextRevision()
@@ -62,9 +61,8 @@ func (ws *watch) deliverPending(progress bool) bool {
 	return true
 }
 
-// nextRevision returns the next revision to deliver, and reports whether all changes of this
-// revision are known. They are known if the store watch of each range has a pending batch for the
-// revision, or has no changes at the revision.
+// nextRevision returns the next revision to send to the client. The client's stream merges several watches, one per key range. The
+// second result is false while one of these watches may still report changes for this revision.
 func (ws *watch) nextRevision() (rev kv.Revision, complete bool) {
 	rev = ws.synced() + 1
 	for _, s := range ws.parts {

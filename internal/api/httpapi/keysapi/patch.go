@@ -107,8 +107,8 @@ func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []
 	return err
 }
 
-// mergeJSON applies a merge patch to a JSON value, which is empty if it does not exist. It retains the
-// text and the order of the fields that the patch does not change. Source: RFC 7396, section 2.
+// mergeJSON applies a JSON merge patch (RFC 7396, section 2) to target. An empty target stands for a missing value. Fields that the
+// patch does not change keep their exact text and their order.
 func mergeJSON(target, patch []byte, depth int) ([]byte, error) {
 	if patch[0] != '{' {
 		return patch, nil

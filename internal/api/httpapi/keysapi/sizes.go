@@ -12,14 +12,14 @@ const (
 	maxSizedBytes = 16 << 20
 )
 
-// sizeBudget contains the number of keys and bytes that a list may still read to compute the sizes of values. The zero value
-// means that the list reports no sizes.
+// sizeBudget limits how many more keys and bytes a request that lists keys may read to report the sizes of their values. With the zero
+// value, the response contains no sizes.
 type sizeBudget struct{ keys, bytes int64 }
 
 func (b *sizeBudget) remains() bool { return b.keys > 0 && b.bytes > 0 }
 
-// spend subtracts the number of keys and the total size of their values from l.budget, which limits how much the request may read to
-// compute sizes. It returns this total size.
+// spend returns the total size of the given keys' values. It subtracts this size and the number of keys from l.budget. The budget
+// limits how much a list request may read just to report sizes.
 func (l *list) spend(keys ...kv.KeyValue) (size int64) {
 	for i := range keys {
 		size += int64(len(keys[i].Value))

@@ -8,9 +8,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// beginWithState sends the current keys in one or more events, and then watches for changes. The
-// first of these events sets the JSON field "reset", so that the client discards its old keys. Each
-// of these events except the last sets the JSON field "more" and has no ID. The caller holds mu.
+// beginWithState sends the current keys, and then watches for changes. The caller holds mu.
+//
+// The keys can span several events. The first event has the flag "reset", which tells the client to discard its old keys. All events
+// but the last have the flag "more" and no event ID.
 func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange) error {
 	p := pager.Pager{Store: r.Store, OneMember: true, Rest: kv.Range{KeysOnly: ws.keysOnly && ws.selection.Where == nil}}
 	ctx, started := r.Context(), false

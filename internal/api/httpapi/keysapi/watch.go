@@ -18,10 +18,8 @@ import (
 // maxRanges is the maximum number of keys and prefixes of one stream.
 const maxRanges = 64
 
-// watch is an event stream with the changes in several ranges. Each event contains all changes of one
-// revision, and its ID is a [httpapi.Position].
-// A client that continues after an ID therefore receives each change
-// exactly once.
+// watch streams the changes of one or more key ranges to an HTTP client. Each event contains all changes of one revision, and has a
+// [httpapi.Position] as its ID. A client that reconnects with its last event ID receives each change exactly once.
 type watch struct {
 	stream    *httpapi.Stream
 	cluster   kv.ClusterID
@@ -30,7 +28,7 @@ type watch struct {
 	keysOnly  bool   // events contain no values
 	done      func() // ends the check for a leader; may be nil
 
-	// mu is held while the stream is opened, and during each delivery.
+	// mu is held while opening the event stream, and while delivering events to it.
 	mu    sync.Mutex
 	wake  sync.Cond // signals a change of the field pending of a source
 	parts []*source
@@ -38,7 +36,8 @@ type watch struct {
 	combiner *combiner
 }
 
-// source is the store watch of one key range of an event stream. It implements [kv.WatchHandler].
+// source watches one key range in the store. An HTTP event stream has one source for each of its ranges. source implements
+// [kv.WatchHandler].
 type source struct {
 	watch  *watch
 	feed   kv.CallbackWatch
@@ -86,7 +85,8 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	// Fail needs its own goroutine: the callback runs with a lock held, and ws.done needs this lock when the stream ends.
+	// Call Fail in a new goroutine to avoid a deadlock. This callback runs with a lock held. Fail ends the stream and thus calls
+	// ws.done, which takes the same lock.
 	ws.done = r.Member.RequireLeader(func(err error) { go ws.stream.Fail(err) })
 	if err := ws.open(w, r, ranges, initial, resumed, after.Revision); err != nil {
 		ws.stream.Close()
@@ -102,16 +102,16 @@ func (ws *watch) eventID(rev kv.Revision) string {
 // rangeBytes is the approximate number of bytes of memory that a watch of one key range uses.
 const rangeBytes = 1 << 10
 
-// memory estimates how many bytes the key ranges and the filter of the stream use in addition to a simple watch of one range. It returns
-// 0 if the estimate is less than rangeBytes.
+// memory estimates how many more bytes this stream needs than a simple watch, which has one key range and no filter. It returns 0 if
+// the difference is less than rangeBytes.
 func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	n := int64((len(ranges)-1)*rangeBytes + 3*len(r.URL.RawQuery)) // the keys are copied
 	if ws.selection.Where != nil {
 		n += ws.selection.Where.Bytes()
 	}
 	if ws.combiner != nil {
-		// With the parameter "interval", the stream also stores the keys that have changed during an interval, a copy of each key in
-		// an index, and the events.
+		// A stream with the query parameter "interval" buffers changes. It needs memory for the changed keys, for an index of them, and
+		// for the events.
 		n += 4 * maxCombinedBytes
 	}
 	if n < rangeBytes {
@@ -120,10 +120,10 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	return n
 }
 
-// open starts the event stream. If the argument resumed is true, the stream starts with the changes
-// that follow the revision in the argument after. If the argument initial is true, the stream
-// starts with the current keys. If both are true, open sends the current keys only if that revision
-// is compacted or in the future. The caller holds mu.
+// open starts the event stream. A resumed stream continues after the given revision. The caller holds mu.
+//
+// If "initial" is true, the current keys are sent first in two cases: the stream is new, or it cannot resume because its revision is
+// compacted or in the future.
 func (ws *watch) open(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange, initial, resumed bool, after kv.Revision) error {
 	if initial && !resumed {
 		return ws.beginWithState(w, r, ranges)
@@ -165,8 +165,7 @@ func (ws *watch) begin(w http.ResponseWriter) error {
 	return nil
 }
 
-// synced returns the revision up to which all changes have been received. The event stream has one store watch per key range, and each
-// of these watches has delivered its changes up to this revision.
+// synced returns the revision up to which the changes of all watched key ranges have been received.
 func (ws *watch) synced() kv.Revision {
 	least := ws.parts[0].synced
 	for _, s := range ws.parts[1:] {
@@ -277,8 +276,8 @@ const eventBytes = 4 << 10
 // eventBuffers contains buffers for the data of events, so that thousands of streams produce little garbage.
 var eventBuffers = sync.Pool{New: func() any { return new([eventBytes]byte) }}
 
-// deliver sends the changes of revision rev that match the filter. If no change matches and the
-// argument progress is true, deliver sends an event that has only an ID.
+// deliver sends the changes of revision rev that match the filter. If none match and progress is true, it sends an event without data.
+// The ID of that event tells the client how far the watch has advanced.
 func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) error {
 	if ws.selection != (filter.Selection{}) {
 		var err error

@@ -71,9 +71,11 @@ func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wir
 	return renewed(ctx, p, name, h)
 }
 
-// withSeed acquires a lock with a lease whose ID is derived from the request ID, so that all retries of the request use the same lease. A
-// failed attempt must not revoke this lease, because another attempt may be using it. To avoid leaving an unused lease behind, withSeed
-// grants the lease only if the lock is free.
+// withSeed acquires a lock for an HTTP request that has a request ID. The lease ID is derived from the request ID, so all retries share
+// one lease.
+//
+// A failed attempt must not revoke this lease, because a retry may be using it. To avoid leaving unused leases behind, the lease is
+// created only if the lock is free.
 func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
 	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
@@ -89,8 +91,8 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 // withNewLease acquires a lock with a new lease. This member renews the lease until it sends the response. If the request fails, or
 // the client disconnects before the response, the client loses its place in the queue for the lock.
 func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.Request) (wire.Lock, error) {
-	// If this member fails while the client waits, the lock key must expire soon. With a long lease, the key therefore gets its own
-	// short TTL (see provisionalTTL). A short lease expires soon enough by itself.
+	// If this member crashes while the client waits, the client's key stays in the lock's queue until the lease expires. So if the
+	// lease is long, also give the key a short TTL; see provisionalTTL.
 	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL
 	lease, err := coord.NewLease(r.Context(), s, q.ttl)
 	if err != nil {
@@ -101,13 +103,15 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 		ctx, cancel = context.WithTimeoutCause(ctx, q.wait, coord.ErrHeld)
 		defer cancel()
 	}
-	// Close revokes the lease unless s.retain is set. If this fails, the lease expires.
+	// Revoke the lease on return, unless the client has acquired the lock (s.retain). An error is ignored, because the lease then
+	// expires by itself.
 	defer func() { _ = lease.Close(ctx) }()
 	l, err := s.acquire(ctx, r.Name, q.value, append(q.options, coord.WithLeaseOf(lease)))
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			// This lease belongs to this lock alone, because package coord shares no leases between locks if ctx contains a user.
+			// It is safe to take over the lock's lease, because no other lock uses it. ctx carries a user's identity, and package coord
+			// never shares leases in that case.
 			lease = l.Lease()
 		}
 	}

@@ -59,8 +59,8 @@ func clients(ctx context.Context, s httpapi.Store, prefix string, selected func(
 	return out, err
 }
 
-// clientText returns the size of the key and value of k if k represents a client that holds or waits for a lock. The name of such a
-// key ends with its lease ID. For other keys, clientText returns 0.
+// clientText returns len(k.Key)+len(k.Value) if k is the key of a lock holder or waiter, and otherwise 0. Such a key is recognized by
+// the lease ID at its end.
 func clientText(k *kv.KeyValue) int {
 	if _, ok := lockkey.Name(k.Key, k.Lease); !ok {
 		return 0

@@ -24,8 +24,8 @@ const minTTL = time.Second
 
 type api struct{ member kv.Store }
 
-// Routes returns the routes for locks. member is the member's own store. It must be safe for concurrent use, and must accept calls
-// whose context contains no authenticated user.
+// Routes returns the HTTP routes for locks. The argument is the local member's store. This store must be safe for concurrent use, and
+// must accept calls without an authenticated user.
 func Routes(member kv.Store) []httpapi.Route {
 	a := &api{member}
 	return []httpapi.Route{
@@ -138,8 +138,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	}
 	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
-	// A client that keeps its lease may acquire the lock again with this lease. A delayed duplicate of this transaction must not
-	// release that later lock, so the transaction deletes the key only if it was created at or before the current revision.
+	// The client may acquire the lock again with the same lease. A delayed duplicate of this transaction must not release that new
+	// lock. So require that the lock key was created no later than the current revision.
 	if keepLease {
 		found, err := r.Store.Range(r.Context(), kv.Range{Key: remove.Key, KeysOnly: true})
 		if err != nil {
@@ -148,9 +148,9 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// The lock is released below by revoking the lease, which deletes all keys of the lease at one revision. This transaction
-		// therefore only checks that the client holds the lock. It still contains a delete that never runs, because the store saves a
-		// result under the request ID only if the transaction can write.
+		// Here, the transaction only checks that the client holds the lock; Revoke below releases it. A retry of this request needs the
+		// saved result of that check. But the store saves only the results of transactions that contain a write. So add a delete that
+		// never runs.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)

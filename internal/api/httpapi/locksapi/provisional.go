@@ -10,16 +10,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The lease of a client that waits for a lock can last hours, and the client does not know the lease ID yet. If the member fails,
-// nobody revokes the lease. Therefore the client's lock key also has the short TTL [provisionalTTL]. The member restarts this TTL by
-// writing the key again once per [refreshInterval].
+// While an HTTP client waits for a lock, its lock key has the short TTL provisionalTTL. The member renews this TTL every
+// refreshInterval, so the key soon disappears if the member fails.
+//
+// The key's lease alone is not enough. It can last hours, and the client cannot revoke it, because it does not know the lease ID yet.
 const (
 	provisionalTTL  = 6 * time.Second
 	refreshInterval = provisionalTTL / 3
 )
 
-// acquire waits for a lock. If value is not nil, it campaigns in an election instead. While it waits, it regularly restarts the
-// short TTL of the client's key, if the key has one; see provisionalTTL.
+// acquire waits for a lock. If value is not nil, it campaigns in an election instead.
+//
+// If s.provisional is true, the client's lock key has a short TTL during the wait, which acquire keeps renewing. The key thus
+// disappears soon if this member fails; see provisionalTTL.
 func (s *clientStore) acquire(ctx context.Context, name string, value *string, options []coord.Option) (*coord.Lock, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var refresher sync.WaitGroup
@@ -40,9 +43,8 @@ func (s *clientStore) acquire(ctx context.Context, name string, value *string, o
 	return coord.Acquire(ctx, s, name, options...)
 }
 
-// refresh restarts the short TTL that the lock key has while its client waits. It has no effect if the key is missing, or if the method
-// confirm has removed the TTL. Otherwise a canceled refresh that the store executes late could put the TTL back on the key of an acquired
-// lock.
+// refresh renews the short TTL on the lock key of a waiting client. It does nothing if the key is missing or has no TTL any more; see
+// [clientStore.confirm]. This keeps a delayed refresh from putting a TTL on a lock that was acquired in the meantime.
 func (s *clientStore) refresh(ctx context.Context) error {
 	final := s.put.Load()
 	if final == nil {
@@ -61,7 +63,8 @@ func (s *clientStore) refresh(ctx context.Context) error {
 	return err
 }
 
-// confirm removes the TTL from the key of an acquired lock. The key then exists as long as its lease.
+// confirm is called once the lock is acquired. The lock's key may have a provisional TTL in addition to its lease. confirm removes this
+// TTL, so that the key lasts as long as the lease.
 func (s *clientStore) confirm(ctx context.Context, l *coord.Lock) error {
 	if !s.provisional {
 		return nil

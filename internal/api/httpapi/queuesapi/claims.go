@@ -19,8 +19,8 @@ import (
 // work' has the same defaults.
 const defaultDelay, defaultMaxDelay = time.Second, 5 * time.Minute
 
-// workerOf returns the queue worker that the query parameter "lease" identifies, and the retry options that the request specifies. The
-// error describes the first invalid query parameter, even if the calling function has read that parameter earlier.
+// workerOf parses the query parameters of a queue worker: its lease and its retry options. It returns the first error of any query
+// parameter of r, including those that were parsed before this call.
 func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
 	p := &r.Params
 	p.Require("lease", "694d, from POST /v1/leases")
@@ -60,8 +60,8 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 	j, err := worker.Claim(r.Context(), r.Name, opts...)
 	worker.Wait = wait
 	if j == nil && err == nil && wait > 0 {
-		// Release the memory for read results before waiting. This request may have to wait for another request that watches the
-		// queue, and that request may need the memory.
+		// Release this request's memory before waiting, to avoid a deadlock. Waiting requests take turns in watching the queue, and the
+		// request ahead of this one may need the memory.
 		r.Store.Release()
 		j, err = w.waitForJob(ctx, worker, r.Name, opts)
 	}
@@ -114,7 +114,7 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 	return endJob(r, func(j *coord.Job, ctx context.Context) error { return j.Fail(ctx, body.Reason) })
 }
 
-// endJob calls the callback in the argument end with the job that the requesting worker has claimed. If the callback succeeds, endJob
+// endJob looks up the job that the requesting worker has claimed, and passes it to the callback. If the callback succeeds, endJob
 // revokes the worker's lease.
 func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wire.ChangedQueue, error) {
 	worker, opts, err := workerOf(r)
@@ -125,8 +125,8 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// Report an unknown outcome after ErrNoSpace, because the job may have changed despite the error: package coord may have
-		// delayed the job instead of moving it to another key.
+		// Report ErrNoSpace as an unknown outcome, because the job may have changed anyway. If package coord has no space to move a
+		// job, it tries to delay the job instead.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

@@ -8,9 +8,9 @@ import (
 	"github.com/concord-kv/concord/coord"
 )
 
-// idleWorkers lets only one waiting request per queue watch for jobs, so that a new job wakes only one request on each
-// member. Workers of package coord use a lock in the store for this purpose. Here, such a lock would cost two writes per
-// request.
+// idleWorkers lets HTTP requests that wait for a queue job take turns. On each member, only one request per queue watches for jobs, so
+// a new job does not wake them all. Package coord uses a lock in the store for this purpose. Here, such a lock would cost two writes
+// per request.
 type idleWorkers struct {
 	mu      sync.Mutex
 	byQueue map[string]*watchTurn
@@ -21,7 +21,8 @@ type watchTurn struct {
 	requests int           // guarded by idleWorkers.mu
 }
 
-// waitForJob is like [coord.Proxy.Claim], but first waits until no other request of this member watches the queue.
+// waitForJob waits for a job and claims it, like [coord.Proxy.Claim]. The requests for one queue take turns, so that a new job wakes
+// only one request on this member.
 func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string, opts []coord.Option) (*coord.Job, error) {
 	end, turn := time.Now().Add(p.Wait), w.count(name, 1)
 	defer w.count(name, -1)
@@ -37,8 +38,8 @@ func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string
 	return p.Claim(ctx, name, opts...)
 }
 
-// count adds change to the number of requests that wait for jobs of the named queue. It returns the watchTurn that these requests
-// share.
+// count adds the given number to the count of HTTP requests that wait for a job in the named queue. It returns the semaphore that lets
+// only one of these requests watch the queue at a time.
 func (w *idleWorkers) count(name string, change int) *watchTurn {
 	w.mu.Lock()
 	defer w.mu.Unlock()

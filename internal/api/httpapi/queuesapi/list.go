@@ -18,8 +18,8 @@ import (
 // pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached this number of bytes.
 const pageBytes = 1 << 20
 
-// collecting returns a store for a request that lists queues. After each read, the store reserves memory for the data that the request
-// keeps. This data is the name of each queue, and the claim keys, which record which worker runs a job.
+// collecting wraps the store s for a request that lists queues. The wrapper reserves memory for the data that the request keeps from
+// its reads. This data consists of the queue names, and the keys with which workers claim jobs.
 func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {

@@ -1,5 +1,5 @@
-// Package queuesapi implements the routes of Concord's HTTP API for the queues of package coord and 'concord queue'. The lease
-// of a worker identifies its job, so each request of a worker can go to another member.
+// Package queuesapi implements the HTTP routes for the job queues of package coord and 'concord queue'. A worker may send each request
+// to a different member, because any member can find the job by the worker's lease.
 package queuesapi
 
 import (
@@ -37,8 +37,8 @@ func bind[Q, A any](e *wire.Endpoint[Q, A], handle func(*httpapi.Request, *Q) (A
 	})
 }
 
-// options returns the argument more, followed by the queue options that every request uses. One of them discards log messages,
-// because the failures of a client's jobs do not belong in the member's log.
+// options appends the queue options that all requests use to the given ones. They disable logging, because the failures of a client's
+// jobs do not belong in the member's log.
 func options(more ...coord.Option) []coord.Option {
 	return append(more, coord.OnlyAddedJobs(), coord.Logger(slog.New(slog.DiscardHandler)))
 }

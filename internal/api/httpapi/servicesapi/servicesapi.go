@@ -168,8 +168,8 @@ func respond(w http.ResponseWriter, format string, body []byte, services ...serv
 	_, _ = w.Write(body) // the client may have closed the connection
 }
 
-// storeWithMembers is a store that also provides the member list. [service.Put] needs this list to
-// reject a health check whose target is a port of a cluster member, and features that a member does not support.
+// storeWithMembers is a store that also provides the member list. [service.Put] uses the list in two ways. It rejects health checks
+// that target a member's port. It also rejects features that some member does not support.
 type storeWithMembers struct {
 	kv.Store
 	members func(context.Context) ([]kv.Member, error)
@@ -217,9 +217,11 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	return out, nil
 }
 
-// checkState rejects a registration that describes an instance as down or disabled. A registration cannot set these states, so the
-// instance would still receive requests. However, a client must be able to read an instance and register it again unchanged. Therefore
-// "disabled" is accepted if the instance is already disabled, and "down" is accepted if the instance has a health check.
+// checkState rejects a request to register a service instance as down or disabled. A registration cannot set these states, so the
+// instance would get traffic anyway.
+//
+// But a client must be able to read an instance and send it back unchanged. So "disabled" is accepted if the instance is already
+// disabled, and "down" is accepted if the instance has a health check.
 func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
 	if in.Disabled {
 		ref := servicekey.Ref{Service: strings.ToLower(in.Service), ID: in.ID}

@@ -52,8 +52,8 @@ type encoded struct {
 	hash uint64
 }
 
-// Each state of a watched service (the type update) caches its encoded events, one for each distinct query of the clients. maxEncoded
-// limits the number of events in this cache, and maxEncodedBytes limits their approximate size.
+// Each update of a service caches its encoded watch events, so that clients with the same query can share them. This cache holds at
+// most maxEncoded events and about maxEncodedBytes bytes.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes returns the approximate size of an event with all instances of a service.
@@ -107,9 +107,8 @@ func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 
 func (f *feed) run(ctx context.Context, store kv.Store, name string) {
 	defer close(f.ended)
-	// The shared watch reads without a quorum. If a client requests a stronger read level, its
-	// event stream first does a separate read at that level. Such a stream also ends if the cluster
-	// has no leader.
+	// All clients of this service share one watch, which needs no quorum. A client can request stronger consistency. Its event stream
+	// then begins with a separate read at that level, and ends if the cluster has no leader.
 	for s, err := range service.Watch(ctx, store, name, kv.Eventual) {
 		f.mu.Lock()
 		close(f.current.replaced)
@@ -194,7 +193,7 @@ func (a *api) authorize(ctx context.Context, name string, level kv.ReadLevel) er
 	return err
 }
 
-// send sends the events of a stream. It returns the reason for the end of the stream.
+// send streams the changes of the named service to a client. It returns the reason why the stream has ended.
 func (a *api) send(s *sender, name string, idle <-chan struct{}) error {
 	f, leave := a.feeds.join(a.Store, name)
 	defer leave()

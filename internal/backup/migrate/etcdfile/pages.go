@@ -15,7 +15,7 @@ import (
 // format: bbolt 1.4, internal/common/page.go and meta.go.
 const (
 	pageSize = 4096
-	// Each page starts with a header and one element for each record. The keys and values follow.
+	// A bbolt page starts with a header, followed by one fixed-size descriptor (an element) per record. The keys and values come last.
 	pageHeaderBytes, elementBytes = 16, 16
 	metaPages                     = 2
 

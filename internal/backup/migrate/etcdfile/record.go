@@ -23,8 +23,8 @@ const (
 	bucketRoles   = "authRoles"
 )
 
-// The bbolt key of an etcd record is its main revision, "_" and its sub revision; the numbers are
-// big-endian. The bbolt key of a tombstone has the suffix "t".
+// In etcd's bbolt file, a record has a key of 17 bytes: the main revision, "_" and the sub revision. Both numbers are big-endian. The
+// key of a tombstone has an additional "t" at the end.
 const (
 	revisionBytes = 17
 	tombstoneMark = 't'
@@ -62,7 +62,7 @@ func seconds(ms int64) int64 { return (ms + 999) / 1000 }
 
 func ttlSeconds(d time.Duration) int64 { return max(1, seconds(d.Milliseconds())) }
 
-// appendRevision appends the database key of a record.
+// appendRevision appends a revision in the format that etcd uses for the keys of its bbolt file.
 func appendRevision(dst []byte, main kv.Revision, sub int64, tombstone bool) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(main))
 	dst = binary.BigEndian.AppendUint64(append(dst, '_'), uint64(sub))

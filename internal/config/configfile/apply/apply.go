@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Request describes a configuration and the keys to change.
+// Request describes a configuration that is to be written to the store.
 type Request struct {
 	// Prefix is added to the key of each entry.
 	Prefix  string
@@ -27,11 +27,10 @@ type Request struct {
 	// Name identifies the configuration. The list of the keys that the configuration has created is
 	// stored under this name.
 	Name string
-	// Prune deletes the keys that an earlier configuration with this Name and Prefix created and that
-	// are not in Entries. A key is retained if another client has changed it since then, or if another
-	// configuration contains it.
+	// Prune deletes the keys that are no longer in Entries. It affects only keys that were created by an earlier request with the same
+	// Name and Prefix. A key stays if another client has changed it since, or if another configuration contains it.
 	Prune bool
-	// Adopt makes the configuration the owner of the keys in Entries that exist already, as if it had created them.
+	// Adopt takes ownership of existing keys: all keys in the field Entries count as created by this configuration.
 	Adopt bool
 }
 
@@ -41,7 +40,7 @@ type Change struct {
 	// Old and New are the values before and after the change. Old is nil only for a new key. New is
 	// nil only for a deleted key.
 	Old, New []byte
-	// Temporary is true if the key has a lease or a TTL, which the new value does not retain.
+	// Temporary is true if the key currently has a lease or a TTL. Writing the new value removes both.
 	Temporary bool
 }
 
@@ -53,24 +52,28 @@ type Plan struct {
 	// Retained contains the keys that [Request.Prune] would delete, but that remain because another
 	// client has changed them.
 	Retained []string
-	// Adopted contains the unchanged keys that another configuration has created. The plan writes their
-	// values again, so that the other configuration cannot prune them.
+	// Adopted lists keys that already have the right value, but that another configuration has created. The plan writes them again, so
+	// that the other configuration cannot delete them with [Request.Prune].
 	Adopted []string
-	// TakenOver contains the existing keys that the configuration owns only because of [Request.Adopt].
+	// TakenOver contains the keys that this configuration did not create, but now owns because [Request.Adopt] is set.
 	TakenOver []string
-	// Released contains the keys that [Request.Prune] would delete, but that another configuration contains.
+	// Released lists the keys that this configuration no longer contains, but another configuration still does. [Request.Prune] does
+	// not delete them.
 	Released []string
-	// NoRecord is true if the caller has no permission to read the stored list of the keys that the configuration has created.
+	// NoRecord is true if it is unknown which keys this configuration has created earlier. The store has a list of them, but the caller
+	// may not read it.
 	NoRecord bool
-	// NoOtherRecords is true if the plan deletes keys, and the caller has no permission to check whether
-	// other configurations contain them.
+	// NoOtherRecords is true if the plan deletes keys without knowing whether other configurations still use them. This happens if the
+	// caller may not read which keys those configurations own.
 	NoOtherRecords bool
-	// SchemaLacksKey is true if the plan replaces a schema that is not stored in a key of its own; see package schemakey.
+	// SchemaLacksKey is true if the plan replaces a schema, but the key that should store the old schema does not exist. Package
+	// schemakey describes these keys.
 	SchemaLacksKey bool
 
 	adopt bool
 	now   kv.Time // the cluster time at which New read the keys
-	// before contains the stored state of the keys of the configuration and of the pruned keys. The state is nil for a new key.
+	// before maps each key to its state in the store before the plan runs, or to nil for a new key. It covers the configuration's keys
+	// and the keys to prune.
 	before   map[string]*kv.KeyValue
 	owned    map[string]applyrecord.Entry // the record before the plan
 	record   *record
@@ -148,8 +151,8 @@ func (p *Plan) SetSchema(ctx context.Context, s kv.KV, old, next *kv.Schema) err
 // Writes returns the operations of the plan. The caller must not change them.
 func (p *Plan) Writes() []kv.Op { return p.ops }
 
-// Empty reports whether [Plan.Commit] would write nothing. A plan without Changes is not empty if a key
-// moves to another configuration.
+// Empty reports whether [Plan.Commit] would write nothing. A plan can write even if p.Changes is empty: it may have to update which
+// configuration owns a key.
 func (p *Plan) Empty() bool { return len(p.ops) == 0 }
 
 // unchanged returns the condition that key has the modification revision rev (0: does not exist).
@@ -162,8 +165,8 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	listed := p.record.keys[key]
-	// An earlier version of the configuration had dropped this key, and the new version contains it again. Treat it like a key that another
-	// configuration owns.
+	// The key was removed from this configuration earlier, and has now been added again. Drop its outdated ownership entry, and treat
+	// the key as if it belonged to another configuration.
 	if listed.Released {
 		delete(p.record.keys, key)
 	}
@@ -190,7 +193,8 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		p.Changes = append(p.Changes, change)
 	} else {
 		p.Unchanged++
-		// Make the configuration the owner of the key without writing the key, because a write would restart the programs that watch it.
+		// The key already has the right value, so only record that this configuration owns it. Writing the key again would restart the
+		// applications that watch it.
 		if takenOver || corrected {
 			p.record.adopt(current)
 			p.compare = append(p.compare, unchanged(key, current.ModRevision))
@@ -216,8 +220,8 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	for i, key := range keys {
 		found, own := current.KVs[i], p.record.keys[key]
 		wroteLast := own.Version == applyrecord.VersionOf(found)
-		// Remove the key from the list of owned keys if the key no longer exists. Also remove it if it was left to another configuration
-		// (see [applyrecord.Entry.Released]) and has been written again since.
+		// Remove the key from this configuration's list of keys in two cases. Either the key no longer exists. Or the configuration no
+		// longer owns it ([applyrecord.Entry.Released]), and another client has overwritten it.
 		if found == nil || own.Released && !wroteLast {
 			delete(p.record.keys, key)
 			continue
@@ -247,9 +251,11 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	return nil
 }
 
-// DeleteAsRanges turns each deletion below prefix into the deletion of a range with only this key. Members do not check range
-// deletions against schemas, so the caller must have validated the resulting configuration. This allows a valid file to drop an
-// optional map together with the required keys in it.
+// DeleteAsRanges makes the plan's deletions under prefix bypass schema checks. It turns each into a range deletion of one key, which
+// members do not check. The caller must have validated the resulting configuration.
+//
+// For example, "tls" may be optional, but require "tls/cert". Removing all of "tls" is then valid, but a plain deletion of "tls/cert"
+// is rejected.
 func (p *Plan) DeleteAsRanges(prefix string) {
 	for i := range p.ops {
 		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
@@ -258,9 +264,9 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
-// DependOn makes the plan depend on other keys below prefix. [Plan.Commit] then returns [ErrOutdated] if another client has made one of
-// these changes after the call of [New]: it has created a key below prefix, or it has deleted the key prefix+name for one of the given
-// names. If the parameter values is true, a changed value of a key below prefix also causes that error.
+// DependOn makes [Plan.Commit] fail with [ErrOutdated] if a key under prefix was created after [New]. Commit also fails if one of the
+// named keys was deleted; the names are relative to prefix. If the boolean argument is true, Commit fails after any put under prefix
+// too.
 func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
 	all.Number = int64(p.revision) + 1
@@ -273,7 +279,8 @@ func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 		compared[string(c.Key)] = true
 	}
 	for name := range names {
-		// The comparison of the whole key range cannot detect a deleted key, so also require that each named key still exists.
+		// The range condition above cannot detect that a key was deleted. So add one condition per key, which requires that the key
+		// still exists.
 		if key := prefix + name; !compared[key] {
 			p.related = append(p.related, kv.Compare{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Greater})
 		}
@@ -286,8 +293,8 @@ func (p *Plan) DropDependence() (had bool) {
 	return had
 }
 
-// Conflict compares p with later, a plan that was made after p. If their changes differ, it returns an error that wraps [ErrConflict] and
-// names a key.
+// Conflict checks that p and a newer plan make the same changes. If not, it returns an error that wraps [ErrConflict]. The error names
+// the first key on which the plans differ.
 func (p *Plan) Conflict(later *Plan) error {
 	unmatched := map[string]Change{}
 	for _, c := range p.Changes {
@@ -306,8 +313,8 @@ func (p *Plan) Conflict(later *Plan) error {
 	return fmt.Errorf("%s: %w", slices.Min(slices.Collect(maps.Keys(unmatched))), ErrConflict)
 }
 
-// onlyDeletes reports whether the plan only deletes keys. Such a plan still contains one put, which removes the deleted keys from the list
-// of keys that the configuration owns.
+// onlyDeletes reports whether the plan only deletes keys. It ignores the final put, which just updates the stored list of the
+// configuration's keys.
 func (p *Plan) onlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
 	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
@@ -338,7 +345,8 @@ var ErrConflict = &kv.Error{
 	Code: kv.FailedPrecondition, Message: "another client has changed the key at the same time; nothing was written",
 }
 
-// ErrOutdated means that a key of [Plan.DependOn] has changed. Nothing was written, and a new plan can succeed.
+// ErrOutdated means that another client has changed a key on which the plan depends; see [Plan.DependOn]. Nothing was written, and a
+// new plan can succeed.
 var ErrOutdated = fmt.Errorf("a related key: %w", ErrConflict)
 
 // Commit makes all changes at one revision, which it returns. If another client has changed one of the keys
@@ -347,8 +355,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
-		// A cluster that is out of space accepts deletions, but rejects the put that updates the list of owned keys, so retry without this
-		// put. The list then still contains the deleted keys, which a later plan ignores.
+		// The cluster is out of space, so it accepts deletes but no puts. The only put is the last operation, which updates the list of
+		// keys that this configuration owns. Retry without it. Later plans ignore the deleted keys in that list.
 		txn.Success = p.ops[:len(p.ops)-1]
 		res, err = s.Txn(ctx, txn)
 	}
@@ -374,13 +382,13 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	return 0, ErrConflict
 }
 
-// AwaitsJudgement reports whether the program r reads a key of the configuration, and has neither accepted nor rejected the
-// stored value of this key yet.
+// AwaitsJudgement reports whether the application r has not yet responded to the latest stored change of this configuration. An
+// application responds by accepting or rejecting a change. Keys that r does not read are ignored.
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// An undo may have deleted the key. A missing key has no revision, so use the revision at which the list of owned keys was last
-		// changed.
+		// The key is missing, perhaps because an undo has deleted it. The revision of the deletion is unknown. As an estimate, use the
+		// revision at which the list of this configuration's keys last changed.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// CheckLimits returns the error with which a member with these limits would refuse the plan. It omits the comparisons of
-// [Plan.DependOn], which the caller can drop.
+// CheckLimits returns an error if the plan's transaction exceeds the request limits l. The comparisons that [Plan.DependOn] adds are
+// not counted, because the caller can drop them.
 func (p *Plan) CheckLimits(l kv.Limits) error {
 	_, err := l.WithDefaults().CheckTxn(&kv.Txn{Compare: p.compare, Success: p.ops})
 	return err

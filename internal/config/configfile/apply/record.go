@@ -12,12 +12,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// record lists the keys that a configuration has created, or has adopted from another configuration.
+// record lists the keys that one configuration of 'concord apply' owns. A configuration owns the keys that it has created, or has taken
+// over from another configuration.
 type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
 	keys     map[string]applyrecord.Entry
-	// prefix is the key prefix of the current [Request]. Requests with the same Name but different prefixes share one list of owned keys.
+	// prefix is the key prefix of the [Request] that is being applied. This record can also list keys under other prefixes, because all
+	// requests with the same [Request.Name] share one record.
 	prefix string
 	// moved is true if a key now belongs to another configuration or prefix. The list of owned keys must then be stored again.
 	moved bool
@@ -39,14 +41,15 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 	return r, err
 }
 
-// hasPrefix reports whether a key from the list of owned keys belongs to the key prefix of the current [Request].
+// hasPrefix reports whether 'concord apply' used exactly the prefix r.prefix when it wrote the key. If that is unknown, it only checks
+// that the key starts with r.prefix.
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
 }
 
-// claim reports whether key is in the list of owned keys, and has not been deleted and created again since it was listed. If so, claim also
-// notes in the list that the key belongs to the prefix of the current [Request].
+// claim reports whether the key still belongs to the configuration that is being applied. A key that someone has deleted and created
+// again does not. If the result is true, claim also saves r.prefix as the key's prefix.
 func (r *record) claim(key string, current *kv.KeyValue) bool {
 	e := r.keys[key]
 	if e.Created != current.CreateRevision {
@@ -57,8 +60,8 @@ func (r *record) claim(key string, current *kv.KeyValue) bool {
 	return true
 }
 
-// written updates the list of the keys that the configuration owns, when the plan writes a key. It adds the key if owned is true, and
-// otherwise removes it. The parameter before is the previous state of the key, or nil for a new key.
+// written records whether the configuration owns a key that 'concord apply' will write. The argument "before" is the state of the key
+// before that write, or nil for a new key.
 func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	if owned {
 		created := applyrecord.Version{Created: applyrecord.VersionOf(before).Created}
@@ -68,7 +71,7 @@ func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	}
 }
 
-// adopt adds an existing key to the list of owned keys, for the case that the plan does not write this key.
+// adopt adds the existing key k to the keys that this configuration owns. Use it for a key that 'concord apply' will not write.
 func (r *record) adopt(k *kv.KeyValue) {
 	r.keys[string(k.Key)] = applyrecord.Entry{Key: k.Key, Version: applyrecord.VersionOf(k), PrefixBytes: new(len(r.prefix))}
 	r.moved = true
@@ -76,8 +79,8 @@ func (r *record) adopt(k *kv.KeyValue) {
 
 func (r *record) sorted() []string { return slices.Sorted(maps.Keys(r.keys)) }
 
-// op returns the operation that stores the list of created keys. If the list is empty, the
-// operation deletes the stored list.
+// op returns the operation that saves r, the list of keys that a configuration has created. For an empty list, the operation is a
+// delete.
 func (r *record) op() kv.Op {
 	var entries []applyrecord.Entry
 	for _, key := range r.sorted() {
@@ -86,14 +89,13 @@ func (r *record) op() kv.Op {
 	return applyrecord.Op([]byte(r.key), entries)
 }
 
-// describes reports whether one of the entries contains the current create and modification revisions of the key k. If so, the key has not
-// changed since the configuration of that entry wrote it.
+// describes reports whether one of the entries has the current create and modification revisions of the key k. If so, nobody has
+// changed the key since the configuration of that entry wrote it.
 func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
 }
 
-// otherRecords contains the lists of the keys that the other configurations own. It reads these lists from the store when they are first
-// needed.
+// otherRecords lists the keys that 'concord apply' manages for other configurations. The lists are read from the store on first use.
 type otherRecords struct {
 	store  kv.KV
 	except string // the key of the configuration's own record
@@ -101,7 +103,8 @@ type otherRecords struct {
 	denied bool // the caller has no permission for all records
 }
 
-// entries returns the entries for key from the other configurations' lists of owned keys.
+// entries finds out which other configurations own the given key. 'concord apply' stores a list of owned keys for each configuration.
+// The result has the key's entry from each list that contains it.
 func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.Entry, error) {
 	if o.keys != nil {
 		return o.keys[key], nil

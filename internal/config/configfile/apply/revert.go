@@ -16,9 +16,8 @@ import (
 // The methods in this file examine or revert a plan after its commit. Their parameter written is the revision of the commit.
 // They work without the history.
 
-// Versions returns, for each key of the configuration, the revision at which the key got its configured state. The parameter written is the
-// revision that [Plan.Commit] has returned. The first result contains the keys that the plan changes, and the second result contains the
-// other keys.
+// Versions returns, for each configuration key, the revision at which it got its final state. The first map has the keys that the plan
+// changes, and the second has all others. The argument is the revision that [Plan.Commit] has returned.
 func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
 	changed, unchanged = map[string]kv.Revision{}, map[string]kv.Revision{}
 	for _, c := range p.Changes {
@@ -34,8 +33,8 @@ func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.R
 	return changed, unchanged
 }
 
-// StillCurrent returns an error if another client has changed a key of the configuration since the plan was made or committed.
-// written is the revision of the commit, or 0 before the commit.
+// StillCurrent returns an error if another client has changed one of the configuration's keys. If the plan is committed, pass the
+// revision of that commit, so that the plan's own writes do not count. Otherwise, pass 0.
 func (p *Plan) StillCurrent(ctx context.Context, s kv.KV, written kv.Revision) error {
 	others := maps.Clone(p.before)
 	if written != 0 {
@@ -71,8 +70,8 @@ func (p *Plan) readChanged(ctx context.Context, s kv.KV, written kv.Revision) (m
 	return current, err
 }
 
-// Revert restores, at one revision, the old values of the changed keys and the record of which configuration owns them. It restores nothing
-// if another client has written one of these keys since the commit.
+// Revert undoes a committed plan in one transaction. It restores the old values of the keys, and the list of keys that the
+// configuration owns. It changes nothing if another client has written one of the keys since the commit.
 func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Revision, error) {
 	current, err := p.readChanged(ctx, s, written)
 	record := p.record

@@ -36,8 +36,8 @@ func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	case err != nil:
 		return op, false, lineError(data, err)
 	case e.Flags == nil:
-		// Each entry of a Consul export has the field "flags". Reject JSON lists without it, because their values may not be in base64: a
-		// value such as "true" would be decoded to wrong bytes.
+		// Without the field "flags", the input is not a Consul export, so its values may not be in base64. Reject it. Plain text such
+		// as "true" is also valid base64, and would silently be decoded to wrong bytes.
 		return op, false, errNoExport
 	case e.Namespace != "" && e.Namespace != "default", e.Partition != "" && e.Partition != "default":
 		return op, false, errors.New("the key has a namespace or a partition; remove these fields, and load each with its own --add-prefix")
@@ -58,7 +58,7 @@ func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	return op, *e.Flags != 0, err
 }
 
-// skipSpace returns the next byte that is not white space, without reading it.
+// skipSpace skips white space and returns the next byte, without consuming that byte.
 func (s *scanner) skipSpace() (byte, error) {
 	for {
 		c, err := s.in.ReadByte()

@@ -12,10 +12,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// lane is one of the concurrent writers of an import. It writes its part of the input lines in
-// order. Each transaction also stores the number of its last line in a key that records the
-// progress. The transaction succeeds only if that key has not changed in the meantime. Therefore a
-// retry writes nothing twice, even if the result of the first attempt is unknown.
+// lane is one of the concurrent writers of an import. It writes its share of the input lines in order.
+//
+// A retry never writes a line twice, even after an unknown outcome. To ensure this, each transaction saves its last line number in a
+// progress key. The transaction fails if that key has changed unexpectedly.
 type lane struct {
 	loader *loader
 	record string
@@ -67,9 +67,8 @@ type earlierImport struct {
 	bytes    int
 }
 
-// repair checks that the keys which an interrupted import has written are still unchanged. If a key was deleted or changed after the
-// interruption, repair writes its input line again. That write also changes the key, so later lines with the same key are written again
-// too.
+// repair is used when an interrupted import resumes. It checks the input lines that were already imported, and imports a line again if
+// its key has since been changed or deleted. If the input has later lines for that key, they are imported again too.
 func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 	if len(e.items) == 0 {
 		return nil
@@ -94,7 +93,7 @@ func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 	return nil
 }
 
-// readRecord reads from the store the number of the last input line that this writer has written.
+// readRecord loads the saved progress of this import worker from the store. It sets l.done to the number of the last imported line.
 func (l *lane) readRecord(ctx context.Context) error {
 	k, err := kv.Get(ctx, l.loader.store, l.record, kv.Strong)
 	if errors.Is(err, kv.ErrKeyNotFound) {
@@ -168,7 +167,8 @@ func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 			l.revision = res.Revision
 			return nil
 		}
-		// The progress key has changed: an earlier attempt has succeeded, or another process imports the same lines.
+		// The comparison has failed, so the key that records the import's progress has changed. Either an earlier attempt of this
+		// transaction has succeeded, or another process imports the same lines.
 		if err == nil {
 			if err = l.readRecord(ctx); err == nil && l.done != l.last {
 				return errOtherImport

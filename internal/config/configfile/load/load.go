@@ -41,14 +41,14 @@ type Summary struct {
 	Lines, Written, Continued int64
 	// Reserved is the number of lines that were ignored, because their key starts with [kv.ReservedPrefix].
 	Reserved int64
-	// Skipped is the number of lines that Request.Skip has selected.
+	// Skipped is the number of input lines that were not imported because of [Request.Skip].
 	Skipped int64
 	// Flagged counts the keys of a Consul export that had flags. The import writes these keys without their flags.
 	Flagged int64
 }
 
-// Check reads the whole input and returns the number of lines, and an ID of the content for [Request]. An
-// error about a line is a [LineError].
+// Check validates the whole input. It returns the number of lines, and a hash that identifies the input in a [Request]. An invalid line
+// causes a [LineError].
 func Check(ctx context.Context, r io.Reader, prefix string) (lines int64, id string, err error) {
 	hash := sha256.New()
 	fmt.Fprintf(hash, "%d %q ", lanes, prefix)
@@ -67,8 +67,8 @@ func Check(ctx context.Context, r io.Reader, prefix string) (lines int64, id str
 	}
 }
 
-// lanes is the number of concurrent writers. All lines with the same key go to the same writer, so
-// that the last line determines the value.
+// lanes is the number of goroutines that write the input lines to the store. All lines for one key go to the same goroutine, so that
+// the last line wins.
 const lanes = 16
 
 // Limits of one transaction. They are below the limits of etcd (128 operations and 1.5 MiB), so

@@ -206,7 +206,8 @@ func (s *scanner) nextLine() (data []byte, number int, err error) {
 	return data, s.number, nil
 }
 
-// line reads a line with at most limit bytes. It returns data together with an error only at the end of the input.
+// line reads the next line, and fails if its length in bytes exceeds the limit. The last line of the input can come together with
+// [io.EOF]. After any other error, data is nil.
 func (s *scanner) line(limit int) (data []byte, err error) {
 	s.number++
 	for {

@@ -81,7 +81,7 @@ func New(cfg Config) *Autopilot {
 // Report returns the last report. It is safe for concurrent use.
 func (a *Autopilot) Report() Report { return *a.report.Load() }
 
-// Wake starts the next decision early. It does not block.
+// Wake makes the autopilot examine the cluster without waiting for its timer. It does not block.
 func (a *Autopilot) Wake() {
 	select {
 	case a.wake <- struct{}{}:

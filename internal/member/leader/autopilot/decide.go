@@ -16,10 +16,10 @@ type Action struct {
 	// Promote lists the learners that become voters, and Demote the voters that become learners. Remove lists
 	// the members that leave the cluster.
 	Promote, Demote, Remove []kv.MemberID
-	// Superseded is true if the members in Remove have already rejoined with new IDs. If it is false, a removed member rejoins the
-	// cluster when it comes back.
+	// Superseded is true if the members to remove have already rejoined under new IDs, so that only their old IDs are removed. If it is
+	// false, these members are offline, and will rejoin when they return.
 	Superseded bool
-	// Leader is the next leader, or 0. If it is set, the lists are empty.
+	// Leader is the target of a leadership transfer, or 0. If it is set, the fields Promote, Demote and Remove are empty.
 	Leader kv.MemberID
 	// Reason explains the change to operators.
 	Reason string
@@ -97,7 +97,8 @@ func (d *Decision) explain(format string, args ...any) {
 	d.Explanation = append(d.Explanation, fmt.Sprintf(format, args...))
 }
 
-// cluster is a View whose members are sorted into groups. Its methods are the rules of [Decide].
+// cluster extends a [View] with lists of its voters, learners, dead voters and so on. Its methods implement the autopilot's rules; see
+// [Decide].
 type cluster struct {
 	*View
 	voters, learners []*Member
@@ -105,8 +106,8 @@ type cluster struct {
 	respondingVoters int       // the number of voters in contact
 	deadVoters       []*Member // longest silence first
 	promotable       []*Member // learners that can replace any voter, smallest lag first
-	// namesakes maps a voter that does not respond to a learner with the same name but another address. Such a learner may replace only
-	// that voter.
+	// namesakes maps an unresponsive voter to a learner with the same name but another address. That learner may replace only this
+	// voter.
 	namesakes map[*Member]*Member // by voter
 }
 
@@ -136,15 +137,16 @@ func newCluster(v *View) *cluster {
 		if c.oldIdentity(m) != nil { // only restoreVote promotes this learner
 			continue
 		}
-		// A machine that has lost its data and changed its address must not become a second voter with the same name.
+		// Avoid two voters with the same name. This learner may be an existing voter's machine, which has lost its data and returned
+		// with a new address.
 		sameName := func(o *Member) bool { return o.Name != "" && o.Name == m.Name }
 		silent := slices.IndexFunc(c.voters, func(o *Member) bool { return sameName(o) && !v.inContact(o) })
 		switch {
 		case silent >= 0:
 			c.namesakes[c.voters[silent]] = m
 		case !m.Steady && slices.ContainsFunc(c.voters, sameName):
-			// Do not promote the learner yet: a voter has the same name, and may be its old process. A new leader initially
-			// treats all voters as in contact, so wait until the leader would have noticed that this voter is gone.
+			// Do not promote this learner yet. It has the same name as a voter, so it may be that voter, rejoined under a new ID. A new
+			// leader needs time to notice that the old ID no longer responds.
 		default:
 			c.promotable = append(c.promotable, m)
 		}
@@ -207,8 +209,8 @@ func shareAddr(a, b *Member) bool {
 	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
 }
 
-// isRejoining reports whether the voter has lost its data and rejoined as a learner with a new ID.
-// Only learners that are in contact with the leader and may vote count.
+// isRejoining reports whether the voter has lost its data and rejoined as a learner with a new ID. That learner must be in contact with
+// the leader, and be allowed to become a voter.
 func (c *cluster) isRejoining(voter *Member) bool {
 	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.isCandidate(m) && c.oldIdentity(m) == voter })
 }
@@ -222,8 +224,8 @@ func (c *cluster) canStay(voter *Member) bool {
 	return c.CanDemote && voter.Name != "" && !slices.ContainsFunc(c.learners, func(m *Member) bool { return shareAddr(m, voter) })
 }
 
-// takeVote adds the demotion of the voter to the action a. If the voter cannot remain as a learner, takeVote adds its removal
-// instead.
+// takeVote plans to demote the voter to a learner, and adds this step to the given Action. If a demotion is not possible, it plans to
+// remove the voter.
 func (c *cluster) takeVote(a *Action, voter *Member) {
 	if c.canStay(voter) {
 		a.Demote = append(a.Demote, voter.ID)
@@ -253,8 +255,8 @@ func (c *cluster) restoreVote(d *Decision) (action *Action) {
 	return action
 }
 
-// reduceVoters demotes one or two voters if there are more than TargetVoters. It demotes at most two at a time, because the voters that
-// are not demoted are then usually a majority of the old configuration too.
+// reduceVoters demotes voters if there are more than TargetVoters. It demotes at most two per step, so that the remaining voters are
+// usually a majority of the old configuration too.
 func (c *cluster) reduceVoters(d *Decision) *Action {
 	n := len(c.voters)
 	if n <= c.TargetVoters {
@@ -367,9 +369,11 @@ func (c *cluster) demotedAdvice() string {
 	return ""
 }
 
-// removeDeadLearner returns an action that removes a learner in one of two cases: it is dead and has been silent for RemoveAfter, or a
-// running member with the same name has replaced it. A learner is not removed if an operator has added it and it was never started. It
-// is also not removed if an operator has demoted it, because it would then join as a new member, which the autopilot could promote.
+// removeDeadLearner returns an action that removes a dead learner, or nil. A learner is removed if a running member has taken its name,
+// or after RemoveAfter without contact.
+//
+// A learner that never started is kept. RemoveAfter also does not apply if an operator has demoted the learner. It would rejoin as a
+// new member, and could be promoted again.
 func (c *cluster) removeDeadLearner(d *Decision) *Action {
 	var dead []*Member
 	for _, m := range c.learners {
@@ -417,7 +421,7 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 			working += change
 		}
 	}
-	// The variable toleranceBefore is the number of healthy voters that can fail, before the action, without a loss of the majority.
+	// Compute how many more voters can fail without a loss of the majority, before and after the membership change.
 	toleranceBefore := c.workingVoters - quorum(len(c.voters))
 	toleranceAfter := working - quorum(voters)
 	if len(a.Remove) > 0 && toleranceBefore < 0 {
@@ -461,9 +465,8 @@ func labels(members []*Member, singular, plural string) string {
 	return strings.Join(all[:len(all)-1], ", ") + " and " + all[len(all)-1] + " " + plural
 }
 
-// formatSilence returns a text that says for how long the members have not responded or not worked. The text contains only the
-// duration of the last member in the slice. The caller must therefore sort the members by SilentFor in descending order, so that
-// this duration is the shortest.
+// formatSilence returns a text such as "a and b have not responded for 5s". The text should show the shortest duration, and takes it
+// from the last member. The caller must therefore sort the members by SilentFor, longest first.
 func formatSilence(members []*Member) string {
 	if m := members[len(members)-1]; m.Fault != replica.NoFault && m.Fault != replica.FaultSilent {
 		return fmt.Sprintf("%s not worked for %s (%s %v)",

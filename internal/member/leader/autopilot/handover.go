@@ -29,9 +29,8 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// The voter m, which wants to stop or leave, must keep running while a suitable learner could still replace it. A learner with a
-	// high round-trip time is normally not suitable. It counts here if the cluster would otherwise lose its majority, because the first
-	// measurements of that time can be too high.
+	// The voter m wants to stop, but must wait while a learner could still replace it. Learners with a high latency normally do not
+	// count. They do count if the quorum is at risk, because early latency measurements can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
@@ -58,9 +57,10 @@ func (c *cluster) heirs(voter *Member) []*Member {
 	return slices.DeleteFunc(slices.Clone(c.learners), func(m *Member) bool { return !c.isHeir(m, voter) })
 }
 
-// mayPromoteBeforeLeave reports whether a learner may be promoted to replace a leaving voter, without demoting that voter.
-// This is the procedure below feature level 3, where demotions are not available: the learner is promoted first, and the voter
-// then removes itself. The result is false for an even number of voters, which means that the promotion has already happened.
+// mayPromoteBeforeLeave reports whether to promote a learner now, to replace a voter that is leaving.
+//
+// Below feature level 3, voters cannot be demoted, so this takes two steps. The promotion comes first (3 voters become 4), and then the
+// old voter removes itself. An even number of voters thus means that the promotion is done.
 func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
 	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
 	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1
@@ -81,8 +81,8 @@ func hasLastingFault(learner *Member) bool {
 	return hasStorageFault || learner.Fault == replica.FaultSilent || learner.Fault == replica.FaultMemory
 }
 
-// losesMajority reports whether too few healthy voters for a majority would be left once the voters that have announced to stop or leave
-// are gone.
+// losesMajority reports whether the cluster is about to lose its majority. It counts only the healthy voters that have not announced
+// that they will stop or leave.
 func (c *cluster) losesMajority() bool {
 	staying := 0
 	for _, m := range c.voters {
@@ -91,10 +91,10 @@ func (c *cluster) losesMajority() bool {
 	return staying < quorum(len(c.voters))
 }
 
-// suits reports whether the learner heir should replace the departing voter. If the voter leaves the cluster, any learner is
-// suitable. A voter that only stops usually returns soon, so the conditions are stricter. The learner must not be much more
-// distant than the voters. It also must not worsen their spread over the zones, unless the cluster would otherwise lose its
-// majority.
+// suits reports whether a learner (heir) should replace the voter. Any learner may replace a voter that leaves permanently.
+//
+// A voter that only stops usually returns soon, so two conditions apply. The learner's network latency must not be much higher than
+// that of the voters. The voters must also stay as evenly spread over the zones, unless the cluster would otherwise lose its majority.
 func (c *cluster) suits(heir, voter *Member) bool {
 	if voter.Departure == replica.Leaving {
 		return true
@@ -108,8 +108,10 @@ func (c *cluster) suits(heir, voter *Member) bool {
 	return keepsSpread || c.losesMajority()
 }
 
-// handOver returns an action that replaces one voter that wants to stop or leave by a learner. It handles the healthy voters first.
-// Among them it handles the leader last, so that the leadership moves only once.
+// handOver plans to promote a learner in place of a voter that wants to stop or leave.
+//
+// If several voters want this, healthy followers are replaced first, then a healthy leader, then unhealthy voters. With this order, the
+// leadership moves only once.
 func (c *cluster) handOver(*Decision) *Action {
 	heirOf := func(voter *Member) *Member {
 		ready := slices.DeleteFunc(c.heirs(voter), func(m *Member) bool { return !m.CaughtUp || !c.suits(m, voter) })

@@ -12,8 +12,8 @@ import (
 
 // This file selects the members that vote and lead. Members without a zone count as one zone.
 
-// distanceStep is how much longer a member's round-trip time must be for it to count as more distant than another member. The
-// value is above the round-trip times between the zones of one region, and below most of those between regions.
+// distanceStep is the smallest difference in round-trip time that makes one member count as more distant than another. Round trips
+// within a region are shorter than this, and most round trips between regions are longer.
 const distanceStep = 10 * time.Millisecond
 
 func distance(m *Member) int { return int(m.RoundTrip / distanceStep) }
@@ -56,8 +56,8 @@ func (c *cluster) mostUseful(learners, voters []*Member) *Member {
 	})
 }
 
-// leastUseful returns the best voter to demote, or nil if there is none. It considers only the voters that the callback parameter
-// "selected" accepts, and never the leader.
+// leastUseful returns the best voter to demote, or nil if there is none. A voter m is a candidate only if selected(m) is true and m is
+// not the leader.
 func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Member {
 	candidates := slices.DeleteFunc(slices.Clone(voters), func(m *Member) bool {
 		mayLoseVote := c.canStay(m) || c.isDead(m) // a voter that cannot stay as a learner would be removed
@@ -76,9 +76,9 @@ func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Me
 	})
 }
 
-// moveVote promotes a learner and demotes a running voter if that improves the placement of the voters. The goals, by
-// priority, are: no voter that should never vote, an even spread over the zones, and a voter in the leader zone. Each change
-// improves one goal and leaves those of higher priority unchanged, so the changes cannot continue forever.
+// moveVote swaps the roles of a learner and a running voter if that serves one of three goals, in this order. (1) Members with
+// NeverVote are not voters. (2) The voters are spread evenly over the zones. (3) The preferred zone for the leader has a voter. A swap
+// never harms an earlier goal, so the swaps cannot go on forever.
 func (c *cluster) moveVote(d *Decision) *Action {
 	if !c.CanDemote || c.workingVoters < len(c.voters) {
 		return nil
@@ -118,8 +118,8 @@ func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string)
 	return nil, nil, ""
 }
 
-// misplacement rates a member as the leader; a lower value is better. It is 0 for a member in the right place, 1 for one
-// outside the leader zone, and at least 2 for one that should never vote.
+// misplacement returns a penalty for making m the leader; 0 is best. Being outside the preferred zone for leaders adds 1. The flag
+// NeverVote adds 2.
 func (v *View) misplacement(m *Member) int {
 	return 2*oneIf(m.NeverVote) + oneIf(v.LeaderZone != "" && !v.inLeaderZone(m))
 }
@@ -131,8 +131,8 @@ func (v *View) find(id kv.MemberID) *Member {
 	return nil
 }
 
-// Successors returns the voters that are better placed to lead than the current leader; see [View.misplacement]. It omits voters that
-// are not in contact with the leader. The result is usually empty.
+// Successors returns the reachable voters that should lead instead of the current leader. For example, they are in the preferred zone,
+// and the leader is not; see [View.misplacement]. The result is usually empty.
 func (v *View) Successors() (voters []*Member) {
 	self := v.find(v.Self)
 	if self == nil {
@@ -192,9 +192,8 @@ func (v *View) bestLeader(voters []*Member) *Member {
 	return slices.MaxFunc(voters, func(a, b *Member) int { return standing(a).Compare(standing(b)) })
 }
 
-// Rank rates the location of a voter for the choice of a leader; see [replica.Standing.Rank]. A lower value is better. Voters in the
-// preferred zone for the leader come first, and then those near the current leader. Rank reads only the fields Member and RoundTrip
-// of the members.
+// Rank rates a voter as the next leader; lower is better. See [replica.Standing.Rank]. Voters in the preferred zone come first. A
+// shorter round trip to the current leader breaks ties. In v.Members, only the fields Member and RoundTrip must be set.
 func (v *View) Rank(id kv.MemberID) int {
 	const maxDistance = 1000
 	m := cmp.Or(v.find(id), &Member{})
@@ -205,14 +204,15 @@ func (v *View) Rank(id kv.MemberID) int {
 // running leader.
 func (v *View) steadyAfter() time.Duration { return min(10*v.ContactTimeout, v.DeadAfter) }
 
-// Contacts records since when each member has been healthy and in contact with this leader, and derives [Member.Steady] from
-// that. Otherwise a member in a crash loop could replace a running voter or leader. The zero value is ready to use.
+// Contacts tracks how long each member has been healthy and in contact with this leader. It uses this time to set [Member.Steady]. The
+// purpose is to keep a repeatedly crashing member from replacing a working voter or leader. The zero value is ready to use.
 type Contacts struct {
 	term  kv.Term
 	since map[kv.MemberID]time.Duration
 }
 
-// Update sets [Member.Steady] in v. Call it before each decision, with the time on a monotonic clock.
+// Update marks the members in v that have worked long enough without interruption ([Member.Steady]). Call it before each decision of
+// the autopilot. The time must come from a monotonic clock.
 func (c *Contacts) Update(v *View, now time.Duration) {
 	since := map[kv.MemberID]time.Duration{}
 	for i := range v.Members {

@@ -70,7 +70,7 @@ type Member struct {
 	Steady bool
 	// CannotLead means that the member should not become the leader, because it has a problem such as a slow disk.
 	CannotLead bool
-	// Unfit is the reason why a learner cannot become a voter even with the whole log, or "". CaughtUp is then false.
+	// Unfit says why this learner cannot be promoted even if its log is up to date, or is empty. If Unfit is set, CaughtUp is false.
 	Unfit string
 }
 

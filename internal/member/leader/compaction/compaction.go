@@ -32,8 +32,8 @@ type History interface {
 	// RevisionAt returns the latest revision that is known to have existed at time t, or 0 if none
 	// is known.
 	RevisionAt(t kv.Time) kv.Revision
-	// RevisionWithin returns the oldest revision for which the changes after it total at most the given number of bytes. It returns 0 if
-	// the complete history is smaller than that.
+	// RevisionWithin returns the revision up to which the history must be compacted to fit into the given size. It returns 0 if the
+	// whole history already fits.
 	RevisionWithin(bytes int64) kv.Revision
 	// CompactRevision returns the oldest retained revision.
 	CompactRevision() kv.Revision

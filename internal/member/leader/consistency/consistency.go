@@ -33,7 +33,7 @@ type Cluster interface {
 	Hashes(ctx context.Context, m kv.Member, at []kv.Index) (Hashes, error)
 	// LastApplied returns the index of the last log entry that this member has applied.
 	LastApplied() kv.Index
-	// LastCommitted returns an index that includes all entries that were committed before the call. It asks a majority.
+	// LastCommitted returns the commit index, confirmed by a majority. No entry that was committed before the call has a higher index.
 	LastCommitted(context.Context) (kv.Index, error)
 	// Quarantine tells the member m to stop serving clients, because its state differs from the majority's at the given log index.
 	// Unlike an alarm, this direct message needs no committed log entry.
@@ -65,8 +65,7 @@ func MismatchAlarm(id kv.MemberID) kv.Alarm { return kv.Alarm{Member: id, Type: 
 // MaxIndexes is the maximum number of log indexes in one request for hashes.
 const MaxIndexes = 2
 
-// HashInterval selects the state hashes that a member retains longer: those at log indexes that are
-// multiples of HashInterval.
+// HashInterval selects the state hashes that a member keeps for a longer time: those whose log index is a multiple of HashInterval.
 const HashInterval = 256
 
 // Config configures a Checker. Cluster is required.
@@ -92,7 +91,7 @@ var errNoHashes = errors.New("no majority of the voters has reported its hash fo
 // Checker compares the replicated state of all members while this member is the leader.
 type Checker struct {
 	cfg Config
-	// disputedAt is the first index at which a comparison has found no majority, or 0. Only Run changes it.
+	// disputedAt is the first log index at which no majority of the voters had the same state hash, or 0. Only Run changes it.
 	disputedAt atomic.Uint64
 
 	// Owned by Run.
@@ -135,9 +134,10 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// follow runs periodically while this member is not the leader, and resets the state of the hash comparisons. It keeps c.disputedAt,
-// which records that no state hash had a majority, until an alarm records that the members differ. Otherwise this member could become
-// the leader again before another leader has found the difference, and could send possibly wrong data to another member.
+// follow runs periodically on a follower. It discards the state of the data hash comparisons, which only a leader makes.
+//
+// It keeps c.disputedAt until an alarm records the mismatch. That field means that no majority agreed on a hash, so this member's data
+// may be wrong. Without it, the member could be elected again and send wrong data to others.
 func (c *Checker) follow() {
 	c.indexes = nil
 	c.noMajority = 0
@@ -149,8 +149,8 @@ func (c *Checker) follow() {
 	}
 }
 
-// check is the periodic step of the Checker while this member is the leader. It compares the state hashes of the members at
-// the log indexes that the previous call has selected, and selects the indexes for the next call.
+// check runs periodically on the leader, and compares the state hashes of the members. Each call also chooses the log indexes at which
+// the next call compares them.
 func (c *Checker) check(ctx context.Context) {
 	members := c.cfg.Cluster.Members()
 	c.clearStaleAlarms(ctx, members)
@@ -183,17 +183,19 @@ func (c *Checker) check(ctx context.Context) {
 	}
 }
 
-// checkMembersAhead quarantines each member that has applied log entries that this cluster has never committed. Such a member has
-// kept writes that a majority has lost. Comparing state hashes detects this only after the cluster has reached that member's log
-// index. Comparing the terms of the entries misses it if the majority has elected a leader in the same term again.
+// checkMembersAhead quarantines each member whose applied index is beyond the cluster's commit index. Such a member has writes that the
+// majority has lost.
+//
+// The other checks are not enough. State hashes can be compared only once the cluster reaches that index. Terms can look equal, because
+// the majority may have used the same term again.
 func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes) {
 	applied := c.cfg.Cluster.LastApplied()
 	ahead := slices.DeleteFunc(slices.Clone(members), func(m kv.Member) bool { return responses[m.ID].LastApplied <= applied })
 	if len(ahead) == 0 {
 		return
 	}
-	// Ask a majority for the commit index. The local state is not sufficient, because a follower can apply entries faster than the
-	// leader, and because this leader may have been replaced.
+	// Some members have applied more entries than this leader. That alone is no error: followers can apply faster, and a new leader may
+	// exist. So compare them with a commit index that a majority confirms.
 	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
@@ -214,9 +216,11 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 }
 
-// trackAlarms records, for each new alarm, the lowest log index at which matching state hashes may clear it (c.clearFrom). The index at
-// which the states diverged is unknown, because an alarm does not contain it and an earlier leader may have raised the alarm. The last
-// applied index is a safe substitute, because the states diverged before the log entry that raised the alarm.
+// trackAlarms keeps old state hashes from clearing a data mismatch alarm. Hashes from before the mismatch still match, so they prove
+// nothing.
+//
+// The exact index of the mismatch is unknown, because an earlier leader may have raised the alarm. So only hashes at or after the
+// current applied index may clear a new alarm. c.clearFrom stores that index.
 func (c *Checker) trackAlarms() {
 	alarms := c.cfg.Cluster.Alarms()
 	applied := c.cfg.Cluster.LastApplied() // after the alarms, so that it includes their entries
@@ -228,14 +232,14 @@ func (c *Checker) trackAlarms() {
 	}
 }
 
-// FoundNoMajority reports whether this member has found a log index at which the state hashes differ and no hash has a
-// majority. The result becomes false again when a majority has equal hashes at that index or a later one. The
-// [NoMajorityAlarm] is raised only several comparisons later.
+// FoundNoMajority reports whether the state hashes disagree at some log index, and no hash has a majority. It becomes true at once,
+// whereas the [NoMajorityAlarm] needs several such comparisons. It becomes false when a majority agrees at that index or a later one.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
-// trackDispute updates disputedAt with the result of comparing the state hashes at a log index. Do not call it for the
-// comparisons of checkSlowMember. Those use an old index for which few members still have a hash, so they can find no majority
-// although a majority agrees at a later index. The leader would then refuse to send the snapshot that repairs the slow member.
+// trackDispute updates c.disputedAt, which records that no majority agrees on the state hash.
+//
+// Do not call it for an old log index, as in checkSlowMember. Few members still have a hash for an old index, so there would seem to be
+// no majority. The leader would then refuse to send the snapshot that the slow member needs.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -258,9 +262,9 @@ func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	}
 }
 
-// checkSlowMember checks the data of a member that lags behind. A member lags if its last applied index is below the index in the
-// parameter compared. checkSlowMember compares the state hashes of all members at the lagging member's last applied index. Each call
-// checks only one lagging member, in turn, so that the number of requests per call is fixed.
+// checkSlowMember verifies the state hash of a member that has not yet reached the log index of the regular comparison. It compares
+// hashes at that member's last applied index instead. To bound the number of requests, each call checks only one such member, in
+// round-robin order.
 func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, compared kv.Index) {
 	var slow []kv.MemberID
 	var responding []kv.Member
@@ -307,8 +311,8 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 	for _, id := range result.Matching {
 		c.clearAlarm(ctx, MismatchAlarm(id), index)
 	}
-	// Clear the NoMajorityAlarm only after each member with a different hash has its own alarm. Otherwise such a member
-	// could serve its wrong data.
+	// NoMajorityAlarm keeps all members from serving data. Before clearing it, each member with a wrong data hash must have its own
+	// alarm. Otherwise such a member could serve wrong data.
 	if len(result.Matching) > 0 && allRaised {
 		c.clearAlarm(ctx, NoMajorityAlarm(), index)
 	}
@@ -321,15 +325,15 @@ func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
 	c.cfg.Cluster.Quarantine(ctx, m, index)
 }
 
-// raiseAlarm raises the alarm a, which may already be raised. It also deletes the alarm from the map c.clearFrom. The next call of
-// trackAlarms then sets a newer log index from which matching state hashes may clear the alarm.
+// raiseAlarm raises an alarm, even if it is already active. It resets the alarm's entry in c.clearFrom, so that state hashes from
+// before this call cannot clear the alarm; see trackAlarms.
 func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
 	delete(c.clearFrom, a)
 	c.setAlarm(ctx, a, true)
 }
 
-// clearAlarm clears the alarm a because the state hashes were equal at the log index matched. It does nothing if that index
-// may be from before the states diverged; see clearFrom.
+// clearAlarm clears an alarm because the members had equal state hashes at the given log index. It does nothing if that index is below
+// c.clearFrom[a], because the states may have diverged after it.
 func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
 	from, known := c.clearFrom[a]
 	if known && matched >= from {
@@ -337,9 +341,8 @@ func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) 
 	}
 }
 
-// AwaitMatch repeatedly compares the state of this member, which has the ID self, with that of the voters. interval is the
-// longest pause between two comparisons. AwaitMatch returns true when this member matches a majority of the voters at an index
-// of at least from(). It returns false when ctx ends.
+// AwaitMatch waits until this member (self) has the same state hash as a majority of the voters. Only hashes at a log index >= from()
+// count. The pause between two comparisons grows up to the given interval. AwaitMatch returns false if ctx ends first.
 func AwaitMatch(ctx context.Context, cluster Cluster, self kv.MemberID, from func() kv.Index, interval time.Duration) bool {
 	var indexes []kv.Index
 	for pause := time.Millisecond; ; pause = backoff.Next(pause, 0, interval) {
@@ -378,8 +381,8 @@ func requestHashes(ctx context.Context, cluster Cluster, members []kv.Member, in
 	return responses
 }
 
-// majorityApplied returns the newest index that a majority of the voters has applied, so that a slow member does not stop
-// the comparison of the others. If fewer voters have responded, it returns the newest index that all of these have applied.
+// majorityApplied returns the highest index that a majority of the voters has applied. Comparing hashes at this index avoids waiting
+// for a slow member. If no majority has responded, it returns the lowest applied index of the responding voters.
 func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.Index {
 	var applied []kv.Index
 	voters := 0
@@ -400,9 +403,9 @@ func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.I
 	return applied[max(0, len(applied)-majority)]
 }
 
-// indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. The parameter last is an index that the
-// members have applied. Members may soon discard the hash at that index. The result therefore also contains the previous multiple of
-// HashInterval, because members retain the hashes at such multiples longer.
+// indexesUpTo returns up to two log indexes at which to compare state hashes, in ascending order. One is the given index. The other is
+// that index rounded down to a multiple of HashInterval. It serves as a fallback, because members keep the hashes at such indexes
+// longer.
 func indexesUpTo(last kv.Index) []kv.Index {
 	retained := last / HashInterval * HashInterval
 	switch {
@@ -471,7 +474,8 @@ type Comparison struct {
 	NoMajority bool
 }
 
-// String lists the groups of members, for example "1, 2 against 3".
+// String shows which members have equal state hashes. For example, "1, 2 against 3" means that members 1 and 2 agree, and member 3
+// differs.
 func (c *Comparison) String() string {
 	text := ""
 	for i, group := range c.Groups {

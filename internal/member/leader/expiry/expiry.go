@@ -36,14 +36,14 @@ type Leader interface {
 type Deadlines interface {
 	// NextDeadline returns a time before which no lease or key expires.
 	NextDeadline() kv.Time
-	// Expiry returns a command that deletes leases and keys that have expired at the given time.
-	// The parameter max limits the number of leases and, separately, the number of keys. The
-	// command is valid only in the given term. It is nil if nothing has expired. The boolean result
-	// is true if further leases or keys may have expired.
+	// Expiry returns a command that deletes the leases and keys that have expired at the given time, or nil if there are none. The
+	// command is valid only in the given term. The argument max limits the leases and the keys separately. The boolean is true if
+	// another command may be needed.
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
-	// TimeCommand returns a command whose only effect is to record the cluster time in the log. The command is valid only in the given
-	// term. The result is nil if no command is needed. This is the case if nothing can expire, or if the last applied entry has a
-	// cluster time at or after the time in the parameter since.
+	// TimeCommand returns a command that only records the cluster time in the log. The command is valid only in the given term.
+	//
+	// The result is nil if no command is needed. Either no lease or key can expire, or the last applied entry is not older than the
+	// given time.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -103,8 +103,8 @@ type Proposal struct {
 	Command []byte
 }
 
-// Step returns the next proposal, and the time to wait after the proposal is applied. Step does not
-// block. It gets the current time only from Config.Leader.
+// Step returns the next command to propose, for example to expire leases. After the command is applied, the caller waits for the
+// returned duration and calls Step again. Step does not block, and its only clock is Config.Leader.
 func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 	idle := s.cfg.Interval
 	if s.cfg.Activity != nil {
@@ -158,8 +158,8 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits for the duration in the parameter wait. A wait that is longer than Config.Interval is cut short if a log entry is applied:
-// sleep then returns one Config.Interval after that entry.
+// sleep waits for the given duration. A newly applied log entry can create an earlier deadline. So if the duration exceeds
+// Config.Interval and an entry is applied, sleep returns one Config.Interval after that entry.
 func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-chan struct{}) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

@@ -54,7 +54,7 @@ func (b *Batch) Add(r Response) {
 // Len returns the number of responses.
 func (b *Batch) Len() int { return b.responses }
 
-// Size returns the number of bytes that gRPC sends for the responses, including their prefixes.
+// Size returns the number of bytes that gRPC sends for the batch, including the length prefix of each message.
 func (b *Batch) Size() int { return len(b.data) }
 
 // IsFull reports whether the caller should send b before it adds more responses.

@@ -12,15 +12,16 @@ import (
 // Response is a response with watch events, or the response to a lease renewal.
 type Response struct {
 	Header *pb.ResponseHeader // not nil
-	// ID, TTL and Fragment are the protobuf fields with the numbers 2, 3 and 7. A field with the
-	// value 0 is not sent.
+	// ID is the watch ID or lease ID (protobuf field 2). TTL is the lease's TTL (field 3). Fragment is 1 for a fragment of a watch
+	// response (field 7). Zero values are not sent.
 	ID, TTL, Fragment uint64
-	// Encoded contains further fields that are already encoded, for example watch events. In a
-	// protobuf message, these bytes are the unknown fields.
+	// Encoded contains additional fields in the protobuf wire format, for example watch events. It corresponds to the "unknown fields"
+	// of a protobuf message.
 	Encoded []byte
 }
 
-// Of returns the protobuf message v as a Response. ok is false if v has another type or other fields.
+// Of converts a protobuf watch response or lease keep-alive response to a [Response]. It returns false for any other message, and if v
+// uses a field that Response cannot represent.
 func Of(v any) (f Response, ok bool) {
 	switch r := v.(type) {
 	case *pb.WatchResponse:
@@ -74,7 +75,8 @@ func headerSize(h *pb.ResponseHeader) int {
 		len(h.ProtoReflect().GetUnknown())
 }
 
-// numberSize returns the number of bytes that appendNumber appends for a field with a number below 16.
+// numberSize returns the encoded size of a protobuf varint field, as appendNumber writes it. It assumes a one-byte tag, so the field
+// number must be below 16.
 func numberSize(value uint64) int {
 	if value == 0 {
 		return 0

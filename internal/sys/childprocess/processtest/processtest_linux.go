@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ResetSignals ensures that new child processes inherit no ignored signal of the terminal, even if the
-// tests were started with nohup or in a command substitution.
+// ResetSignals makes new child processes react normally to terminal signals such as SIGHUP and SIGINT. They would otherwise ignore some
+// of them if the tests run under nohup or inside the shell's $(...).
 func ResetSignals() {
 	status, _ := os.ReadFile("/proc/self/status")
 	_, field, _ := bytes.Cut(status, []byte("SigIgn:"))

@@ -59,8 +59,8 @@ func must(err error) {
 	}
 }
 
-// codec is a gRPC codec that sends encoded data without copying it. The server passes encoded keys
-// and events in the unknown protobuf fields of a response.
+// codec is a gRPC codec that avoids copying keys and events. The server encodes them in advance, and attaches the bytes to the response
+// as unknown protobuf fields.
 type codec struct{ encoding.CodecV2 }
 
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
@@ -170,7 +170,7 @@ func (s *server) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	}
 }
 
-// respondInBatches responds to renewals after they are on disk. Like Concord, it combines the responses.
+// respondInBatches answers lease renewals after they are on disk. Like Concord, it sends several responses in one batch.
 func respondInBatches(ctx context.Context, waiting <-chan renewal) {
 	batch, h := flat.NewBatch(), header(1)
 	defer batch.Free()
