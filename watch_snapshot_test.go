@@ -2,7 +2,9 @@ package concord_test
 
 import (
 	"context"
+	"iter"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord"
@@ -80,4 +82,39 @@ func TestWatchAfterInstalledSnapshot(t *testing.T) {
 	if err := <-ended; kv.CodeOf(err) != kv.Canceled {
 		t.Errorf("the watch ended with %v, want code %v", err, kv.Canceled)
 	}
+}
+
+// The member itself has applied all compacted revisions, so it knows that they have not changed the watched key.
+func TestIdleWatchSurvivesCompactionAndSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := concordtest.Start(t, 3, concord.SnapshotEvery(4<<10))
+		leader, follower := c.Node(c.Leader()), (c.Leader()+1)%3
+		put := func(key string) kv.Revision {
+			res, err := leader.Put(t.Context(), key, "v")
+			noError(t, err)
+			return res.Revision
+		}
+		next, stop := iter.Pull2(c.Node(follower).Watch(t.Context(), kv.WatchRequest{Key: []byte("idle")}))
+		defer stop()
+		_, err, _ := next()
+		noError(t, err)
+		put("other")
+		_, err = leader.Compact(t.Context(), put("other"))
+		noError(t, err)
+		undelivered := put("idle")
+		c.WaitReady()
+
+		c.Partition([]int{follower})
+		for sent := leader.Figures().Log.Last; leader.Figures().Log.First <= sent+300; time.Sleep(10 * time.Millisecond) {
+			put("other")
+		}
+		missed := put("idle")
+		c.Heal()
+		c.WaitReady()
+		for _, want := range []kv.Revision{undelivered, missed} {
+			if batch, err, _ := next(); err != nil || batch.Revision != want {
+				t.Fatalf("got revision %d (%v), want %d", batch.Revision, err, want)
+			}
+		}
+	})
 }

@@ -221,6 +221,7 @@ func (w *Watch) follow() error {
 		case isClosed(w.signals.stopped):
 			return w.set.member.StopReason()
 		case isClosed(w.signals.replaced): // continue with the history of the new state
+			w.skipUnchanged()
 			w.watcher.Close()
 			rev, _ := w.register()
 			if more, err := w.read(revisions{from: w.next, to: rev}); !more || err != nil {
@@ -245,6 +246,17 @@ func (w *Watch) follow() error {
 			return err
 		}
 	}
+}
+
+// skipUnchanged advances w.next past the revisions that are known not to have changed the watched keys. Otherwise, an idle watch would
+// read these revisions again after a snapshot, and fail if they are compacted. The caller must then read all revisions from w.next.
+func (w *Watch) skipUnchanged() {
+	next := w.watcher.NotifiedRevision() + 1
+	undelivered, _ := w.watcher.TakeRevisions(nil)
+	if len(undelivered) > 0 {
+		next = undelivered[0]
+	}
+	w.next = max(w.next, next)
 }
 
 // isClosed reports whether c is closed. It does not lock the channel, whereas a select statement
