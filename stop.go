@@ -7,7 +7,8 @@ import "github.com/concord-kv/concord/internal/member"
 var ErrMajorityLost = member.ErrMajorityLost
 
 // Stop is like [Node.Close], but also reports what the stop means for the cluster. It returns [ErrMajorityLost] if the running members
-// need the vote of this one. With [LeaveOnClose], it returns an error if the member could not leave. The member is closed in each case.
+// need the vote of this one. With [LeaveOnClose], it returns an error if the member could not leave. The result includes
+// [Node.Err]. The member is closed in each case.
 //
 // Stop can be called after Close. While the autopilot is off, Stop does not notice that another voter stops at the same moment.
 func (n *Node) Stop() error {

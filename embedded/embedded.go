@@ -18,8 +18,8 @@ import (
 //
 // The context of work ends with ctx. work must then return; until it does, it can use db with another context. It must not close db.
 //
-// The context of work also ends when the member fails, and Run then ignores the result of work. After some failures, the member repairs
-// itself by joining the cluster again. Run then calls work again with a new db, so create locks, watches and bindings inside work.
+// The context of work also ends when the member fails. After some failures, the member repairs itself by joining the cluster again.
+// Run then ignores the result of work, and calls it again with a new db. So create locks, watches and bindings inside work.
 //
 // Run returns the errors of work and of the member. The end of ctx is no error, and neither is 'concord cluster leave'. If the other
 // copies have no majority without this one, the error matches [concord.ErrMajorityLost].

@@ -10,11 +10,15 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/embedded"
+	"github.com/concord-kv/concord/internal/member/testhooks"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/logtest"
 	"github.com/concord-kv/concord/test/harness/need"
@@ -205,4 +209,51 @@ func TestBlockedLoggerStopsNothing(t *testing.T) {
 	p := newProgram(t, embedded.Logger(logtest.Blocked(t)), embedded.Set("env", "prod")).start()
 	put(t, p.await(), "v")
 	must(t, p.stop())
+}
+
+func TestFailureDuringTheStopIsReported(t *testing.T) {
+	t.Parallel()
+	var broken atomic.Bool
+	disk := &vfs.Mem{Hook: func(vfs.Op) error {
+		if broken.Swap(false) {
+			return syscall.EIO
+		}
+		return nil
+	}}
+	ctx, stop := context.WithCancel(testhooks.NewContext(t.Context(), &testhooks.Environment{Files: disk}))
+	defer stop()
+	err := embedded.Run(ctx, func(_ context.Context, db *concord.Node) (err error) {
+		stop()
+		put(t, db, "stored")
+		for err == nil {
+			broken.Store(true)
+			_, err = db.Put(t.Context(), "k", "last")
+		}
+		return err
+	}, newProgram(t).opts...)
+	if !errors.Is(err, syscall.EIO) {
+		t.Errorf("got %v, want the error of the disk", err)
+	}
+}
+
+// All copies may form a cluster alone, and the copy with the data is stopped.
+func TestNoSecondClusterBesideACopyThatHasLeft(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	all := newThree(t, embedded.Set("leave-on-stop", "true"), embedded.Set("bootstrap-expect", "1"))
+	last, left, fresh := all[0], all[1], all[2]
+	put(t, last.start().await(), "kept")
+	left.start().await()
+	must(t, errors.Join(left.stop(), last.stop()))
+	if r, err := embedded.PreviewRecovery(t.Context(), left.opts...); err != nil || !r.Left {
+		t.Errorf("preview: %+v, %v", r, err)
+	}
+	left.start()
+	left.awaitReason("waiting for a member of the existing cluster")
+	fresh.start()
+	fresh.awaitReason("waits to join it again")
+	last.start()
+	for _, p := range all {
+		checkValue(t, p.await(), "kept")
+	}
 }

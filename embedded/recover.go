@@ -16,6 +16,8 @@ type Recovery struct {
 	Status kv.Status
 	// LastIndex is the index of the last log entry that is kept.
 	LastIndex kv.Index
+	// Left is true if this member had already left its cluster. Another directory then has newer data.
+	Left bool
 	// Removed lists the other members of the old cluster.
 	Removed []kv.Member
 	// Credentials lists the tokens, users and rules that remain valid. Repeat any revocation that may be lost.
@@ -57,6 +59,6 @@ func runRecovery(ctx context.Context, how recovery.Options, opts []Option) (Reco
 	}
 	return Recovery{
 		Dir: dir, Status: r.Status, LastIndex: kv.Index(r.Last), Removed: r.Others, Credentials: r.Lines(),
-		Damage: r.Damage, DamagedDir: r.RenamedTo,
+		Damage: r.Damage, DamagedDir: r.RenamedTo, Left: r.Member.Left,
 	}, nil
 }

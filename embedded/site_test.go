@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/embedded"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 func must(t *testing.T, err error) {
@@ -45,8 +46,7 @@ func newProgram(t *testing.T, more ...embedded.Option) *program {
 	return p
 }
 
-// startThree starts three copies that form a cluster, and returns them with their nodes.
-func startThree(t *testing.T, more ...embedded.Option) (programs []*program, nodes []*concord.Node) {
+func newThree(t *testing.T, more ...embedded.Option) (programs []*program) {
 	secret := concord.NewSecret()
 	peers := []string{loopback.For(t), loopback.For(t), loopback.For(t)}
 	for i, name := range []string{"a", "b", "c"} {
@@ -54,7 +54,16 @@ func startThree(t *testing.T, more ...embedded.Option) (programs []*program, nod
 			embedded.Cluster("test"), embedded.Name(name), embedded.Secret(secret), embedded.Set("no-multicast", "true"),
 			embedded.Set("peer-addr", peers[i]), embedded.Set("gossip-addr", "127.0.0.1:0"), embedded.Set("join", strings.Join(peers, ",")),
 		})...)
-		programs = append(programs, p.start())
+		programs = append(programs, p)
+	}
+	return programs
+}
+
+// startThree starts three copies that form a cluster, and returns them with their nodes.
+func startThree(t *testing.T, more ...embedded.Option) (programs []*program, nodes []*concord.Node) {
+	programs = newThree(t, more...)
+	for _, p := range programs {
+		p.start()
 	}
 	for _, p := range programs {
 		nodes = append(nodes, p.await())
@@ -114,6 +123,23 @@ func (p *program) checkStatus(path, token string, want int) {
 	if body, _ := io.ReadAll(response.Body); response.StatusCode != want {
 		p.t.Errorf("GET %s: status %d, want %d: %s", path, response.StatusCode, want, body)
 	}
+}
+
+// awaitReason waits until the member names a reason why it is not ready.
+func (p *program) awaitReason(reason string) {
+	p.t.Helper()
+	poll.Until(p.t, reason, func() bool {
+		if len(p.calls) > 0 {
+			p.t.Fatal("the member is ready")
+		}
+		response, err := http.Get("http://" + p.clients + "/readyz")
+		if err != nil {
+			return false
+		}
+		defer response.Body.Close()
+		body, _ := io.ReadAll(response.Body)
+		return strings.Contains(string(body), reason)
+	})
 }
 
 // retry repeats a call that can fail during an election.

@@ -17,10 +17,11 @@ var ErrInUse = vfs.ErrLocked
 type FoundMember struct {
 	Dir, Name string
 	InUse     bool // another process uses the directory
+	Removed   bool // the member has left its cluster, or an operator has removed it
 }
 
 // FindMembers returns the members of a cluster that have a data directory in parent, in the order of
-// the directory names. It ignores members that were removed from the cluster.
+// the directory names.
 func FindMembers(parent, cluster string) (found []FoundMember, err error) {
 	fsys := vfs.OS()
 	names, err := fsys.ReadDir(parent)
@@ -35,10 +36,10 @@ func FindMembers(parent, cluster string) (found []FoundMember, err error) {
 		}
 		removed := f.Left && len(f.RejoinAt) == 0 // with RejoinAt, the member joins again by itself
 		isOldCopy := strings.Contains(name, ".aside-")
-		if removed || isOldCopy {
+		if isOldCopy {
 			continue
 		}
-		found = append(found, FoundMember{Dir: dir, Name: f.Name, InUse: InUse(dir)})
+		found = append(found, FoundMember{Dir: dir, Name: f.Name, InUse: InUse(dir), Removed: removed})
 	}
 	return found, err
 }

@@ -98,6 +98,7 @@ func (n *Node) newBootstrapper(
 		set.Addrs = g.Advertise
 		set.Search = g.ListenFirst
 		set.JoinOnly = g.JoinOnly || store.file.JoinOnly || n.cfg.NeverVote
+		set.WasMember = store.file.JoinOnly
 	} else {
 		set.Peers = map[string][]string{n.cfg.Name: nil}
 		for name, addr := range n.cfg.Peers {

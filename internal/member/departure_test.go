@@ -74,6 +74,23 @@ func TestHeirRestartsAfterHandover(t *testing.T) {
 	c.checkOnlyVoter(heir)
 }
 
+// The follower asks the leader while that one transfers the leadership. Virtual time leaves no room for this order.
+func TestLeaderAndFollowerStopTogether(t *testing.T) {
+	t.Parallel()
+	for range 3 {
+		c := newTestCluster(t, 3)
+		c.openAll()
+		c.lead(0)
+		c.put(1, "k")
+		results := make(chan error, 2)
+		for _, n := range c.nodes[:2] {
+			go func() { results <- n.Stop() }()
+		}
+		checkErr(t, "stops", errors.Join(<-results, <-results), ErrMajorityLost)
+		c.close(2)
+	}
+}
+
 func TestCleanStopStoresCommitIndex(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 1)

@@ -18,10 +18,10 @@ import (
 var ErrMajorityLost = kv.Errorf(kv.FailedPrecondition,
 	"this member has stopped, and the remaining members have no majority without it; keep its data directory")
 
-// Stop calls Close, and also reports whether the stop has harmed the cluster.
+// Stop calls Close, and also reports whether the member has failed, or its stop has harmed the cluster.
 func (n *Node) Stop() error {
 	err := n.Close()
-	return errors.Join(err, n.closing.leaveErr, n.closing.majorityErr)
+	return errors.Join(err, n.Err(), n.closing.leaveErr, n.closing.majorityErr)
 }
 
 // Close stops the member and releases its resources. It first tries to let a learner replace this member as a voter, and to transfer the

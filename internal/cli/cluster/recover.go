@@ -95,6 +95,9 @@ func (r *recoveryResult) text(dir string) string {
 			fmt.Fprintf(&b, "running    %s, %s\n", strings.Join(names, ", "), text)
 		}
 	}
+	if r.Member.Left {
+		b.WriteString("removed    this member had left its cluster, so another directory probably has newer data\n")
+	}
 	for _, d := range r.Damage {
 		fmt.Fprintf(&b, "damage     %v\n", d)
 	}

@@ -55,7 +55,7 @@ func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error)
 	node, err := m.open(ctx, sd)
 	endLimit()
 	if err != nil {
-		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		if errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)) {
 			return false, nil // interrupted while it waited for other members
 		}
 		return false, err

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -56,11 +57,16 @@ type application struct {
 	err  error         // the result of Main
 }
 
+// forgetStart discards the results of the previous start of the member.
+func (a *application) forgetStart() {
+	a.node = nil
+	a.err = nil
+}
+
 // after returns a task that first runs enableAuth, and then Main. If Main ran first, it could create a user or a token, and
 // authentication could then not be enabled automatically.
 func (a *application) after(enableAuth daemon.Task, node *concord.Node) daemon.Task {
 	a.node = node
-	a.err = nil
 	return func(ctx context.Context, srv *server.Server) error {
 		if err := enableAuth(ctx, srv); err != nil {
 			return err
@@ -80,14 +86,15 @@ func (a *application) after(enableAuth daemon.Task, node *concord.Node) daemon.T
 // run calls Main, and stops the member when Main returns. If the member has failed first, the failure decides what happens next.
 func (a *application) run(ctx context.Context, node *concord.Node) {
 	err := a.Main(ctx, node)
-	if hasEnded(ctx, node) {
-		return
-	}
-	onlyReportsStop := ctx.Err() != nil && errors.Is(err, ctx.Err())
-	if !onlyReportsStop {
+	ended := hasEnded(ctx, node)
+	reportsCancellation := ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)))
+	reportsEnd := ended && (errors.Is(err, kv.ErrClosed) || errors.Is(err, kv.ErrUnavailable))
+	if !reportsCancellation && !reportsEnd {
 		a.err = err
 	}
-	a.stop()
+	if !ended {
+		a.stop()
+	}
 }
 
 // hasEnded reports whether the member has ended, or is ending. Calls on a failed member return errors before its channel Done is closed.

@@ -34,7 +34,15 @@ func (s *Member) findMember(log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
+	isRemoved := func(m backup.FoundMember) bool { return m.Removed }
+	// With --leave-on-stop, a removed member is only stopped. It must keep its directory, because a new one could form a second cluster.
+	if !s.Cluster.LeaveOnStop {
+		members = slices.DeleteFunc(members, isRemoved)
+	}
 	stopped := slices.DeleteFunc(slices.Clone(members), func(m backup.FoundMember) bool { return m.InUse })
+	if withData := slices.DeleteFunc(slices.Clone(stopped), isRemoved); len(withData) > 0 {
+		stopped = withData
+	}
 	if own := slices.IndexFunc(stopped, func(m backup.FoundMember) bool { return m.Name == host }); own > 0 {
 		stopped[0], stopped[own] = stopped[own], stopped[0]
 	}

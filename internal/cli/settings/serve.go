@@ -127,6 +127,7 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 		SharesProcess: s.embedded,
 	}
 	if p.app != nil {
+		p.app.forgetStart()
 		m.Options = append(m.Options, p.app.Options...)
 	}
 	opened := false

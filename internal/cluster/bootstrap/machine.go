@@ -38,6 +38,8 @@ type Settings struct {
 	// JoinOnly is true if this process must not help to form a new cluster: it neither makes nor accepts proposals for one. It only waits
 	// until it finds an existing cluster.
 	JoinOnly bool
+	// WasMember is true if this process has been a member, and has discarded its data to join again; see [Status.WasMember].
+	WasMember bool
 	Timeouts
 }
 
@@ -237,7 +239,7 @@ func (m *Machine) Status() *Status {
 	s := &Status{
 		Version: version, ClusterName: m.settings.ClusterName, Name: m.settings.Name, Names: m.names, Expect: m.settings.Expect,
 		PeerAddrs: m.settings.ownAddrs(), ClientAddrs: m.settings.ClientAddrs, Record: m.rec, Keep: m.settings.Keep,
-		History: m.settings.History, Level: m.settings.Level, Lineage: m.settings.Lineage,
+		History: m.settings.History, Level: m.settings.Level, Lineage: m.settings.Lineage, WasMember: m.settings.WasMember,
 	}
 	var exists *ClusterExistsError
 	switch {

@@ -91,7 +91,7 @@ func (m *Machine) matchesSettings(p *Proposal) bool {
 // process with a lower ID can also propose a cluster.
 func (m *Machine) propose() bool {
 	free := m.candidates()
-	if !m.ready(len(free)+1) || m.nameConflict() {
+	if !m.ready(len(free)+1) || m.nameConflict() || m.seesFormerMember() {
 		return false
 	}
 	for _, o := range m.peers { // any order: one match is enough
@@ -134,6 +134,17 @@ func (m *Machine) propose() bool {
 		m.rec.Phase = Formed
 	}
 	return true
+}
+
+// seesFormerMember reports whether another process waits to join its earlier cluster again. That cluster is probably only stopped. If
+// this process formed a new one, the other process would join it, and serve its clients an empty store.
+func (m *Machine) seesFormerMember() bool {
+	for _, o := range m.peers { // any order: one match is enough
+		if o.inPhase(Free) && o.status.WasMember && m.seenRecently(o) {
+			return true
+		}
+	}
+	return false
 }
 
 // ready reports whether this process can make a proposal now: enough processes are available,

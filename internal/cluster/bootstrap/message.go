@@ -134,6 +134,8 @@ type Status struct {
 	Available int `json:"free,omitempty"`
 	// Joins is the ID of the existing cluster that the sender of this status message tries to join.
 	Joins uint64 `json:"joins,omitempty,string"`
+	// WasMember is true if the sender has been a member of a cluster with this name, and waits to join it again.
+	WasMember bool `json:"was_member,omitempty"`
 	// PeerAddrs and ClientAddrs are the addresses of the sender.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`

@@ -172,6 +172,9 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 		reason = "waiting for a member of the existing cluster, because this member has no data and never forms a cluster (join-only); " +
 			"if the members run, add the current address of one to the setting 'join', and restart this member; " +
 			"if all members have lost their data, restore a backup"
+	case b.machine.seesFormerMember():
+		reason = "not forming a cluster, because another process was a member of one, and waits to join it again; " +
+			"start the member that has the data; for a new cluster, start all members with empty data directories"
 	case b.cfg.Peers == nil && found < b.cfg.Expect:
 		reason = fmt.Sprintf("waiting for more members: found %d of the %d that form the cluster", found, b.cfg.Expect)
 		if found == 1 {

@@ -42,8 +42,9 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(h.ElectionTimeout))
 	defer cancel()
 	var pause time.Duration
+	retryUntil := time.Now().Add(peercall.Unit(h.ElectionTimeout))
 	for {
-		response := ms.askLeader(ctx)
+		response := ms.askLeader(ctx, retryUntil)
 		result.NoMajority = response.NoMajority
 		if !response.Needed {
 			break
@@ -71,7 +72,7 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 }
 
 // askLeader asks the leader whether this member should keep running for now, instead of stopping or leaving.
-func (ms *Membership) askLeader(ctx context.Context) departResponse {
+func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) departResponse {
 	s := ms.host.Replica.Status()
 	request := departRequest{Member: ms.host.ID}
 	// Count the members in the state machine, not in the Raft status s. That status omits a voter while it is being demoted.
@@ -91,7 +92,9 @@ func (ms *Membership) askLeader(ctx context.Context) departResponse {
 		// member as a voter, keep this member running and repeat the request.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
-		return departResponse{Needed: canRetry && hasLearner}
+		// Without a learner, retry only briefly. The next leader can tell whether the previous one stops too.
+		isWorthWaiting := hasLearner || time.Now().Before(retryUntil)
+		return departResponse{Needed: canRetry && isWorthWaiting}
 	}
 	return response
 }
