@@ -81,6 +81,7 @@ restart() {
 	serve data
 	has_large
 	concord backup create saved.backup
+	etcdctl snapshot save saved.db
 	stop data
 	concord backup restore saved.backup --data-dir restored
 	serve restored
@@ -125,6 +126,7 @@ shell_commands() {
 		prints '^content$' concord template a.tmpl 'my app/a.conf' --once --check "$show $path"
 		rm 'my app/a.conf'
 	done
+	rmdir 'my app' # no lock file remains
 }
 
 used_address() {
@@ -133,4 +135,7 @@ used_address() {
 	concord serve --data-dir second --client-addr 127.0.0.1:2379 &>second.log || code=$?
 	[ $code = 4 ]
 	grep 'Another process uses this address' second.log
+	concord secret cluster.secret
+	start third serve --cluster demo --secret-file cluster.secret --bootstrap-expect 1 --no-multicast
+	await_ready third # on the next ports
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // ErrInUse means that a path cannot be used, because another command manages it and would delete or replace the file.
@@ -125,7 +126,7 @@ func claim(path, text string) (*os.File, error) {
 		if err := touch(path); err != nil {
 			return nil, err
 		}
-		f, err := os.OpenFile(path, os.O_RDWR, 0)
+		f, err := posix.OpenFile(path, os.O_RDWR)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		} else if err != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -221,7 +222,7 @@ func (f *Files) replace(dir string, names []string, entries []configfile.Entry) 
 // moveInto moves a file or directory. If the destination is an existing directory, it merges the source's content into it.
 func moveInto(from, to string) error {
 	if info, err := os.Lstat(to); err != nil || !info.IsDir() {
-		return os.Rename(from, to)
+		return posix.Rename(from, to)
 	}
 	children, err := os.ReadDir(from)
 	for i := 0; err == nil && i < len(children); i++ {

@@ -2,14 +2,17 @@ package etcdfile
 
 import (
 	"cmp"
+	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -23,7 +26,8 @@ type Options struct {
 // positioned at its start. The file has no name, so the operating system deletes it
 // when it is closed. The caller must close img.
 func Write(img *kv.StoreView, o Options) (_ *os.File, err error) {
-	f, err := os.CreateTemp(img.Scratch, "etcd-snapshot-*.tmp")
+	name := filepath.Join(cmp.Or(img.Scratch, os.TempDir()), "etcd-snapshot-"+rand.Text()+".tmp")
+	f, err := posix.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL)
 	if err != nil {
 		return nil, fmt.Errorf("create the snapshot file: %w", err)
 	}
