@@ -67,6 +67,20 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	return sameMember && sameHistory
 }
 
+// snapshotNewAddrs takes a snapshot after the peer addresses of this member have changed. A copy of the data directory searches for
+// its original at the addresses in the snapshot, and would not find it at the old ones.
+func (n *Node) snapshotNewAddrs(ctx context.Context) {
+	listed := n.listedAddrs(n.id)
+	hasMoved := len(n.snapshotAddrs) > 0 && !slices.Equal(listed, n.snapshotAddrs)
+	if hasMoved {
+		if _, err := n.replica.Snapshot(ctx); err != nil {
+			n.log.Info("cannot take a snapshot with the new addresses of this member", "error", err)
+			return
+		}
+	}
+	n.snapshotAddrs = listed
+}
+
 // cardAt asks the member at addr to describe itself. It returns nil if no member responds.
 func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 	var r contactMessage

@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"os"
@@ -85,6 +86,23 @@ func TestCopyOfSingleMemberDoesNotStart(t *testing.T) {
 	original.close(0)
 	clone.open(0)
 	clone.put(0, "moved")
+
+	// A later copy must search at the new address.
+	clone.waitFor(func() error {
+		files, err := filepath.Glob(filepath.Join(clone.dirs[0], "snap", "*.snap"))
+		if len(files) < 2 {
+			return fmt.Errorf("no snapshot after the move: %v, %v", files, err)
+		}
+		return nil
+	})
+	clone.close(0)
+	image = clone.image(0)
+	clone.open(0)
+	n, err = openWith(t.Context(), image, original.options(0)...)
+	if err == nil {
+		defer n.Close()
+	}
+	checkErr(t, "start beside the moved original", err, errCopy)
 }
 
 // The original has received a new ID since the copy was made, so the copy would join as a further member.

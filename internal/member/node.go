@@ -89,6 +89,9 @@ type Node struct {
 	secretFile atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
 	service    service
 
+	// snapshotAddrs are the peer addresses of this member in its newest snapshot. After the start, only publishMember uses them.
+	snapshotAddrs []string
+
 	closers       []closer           // run by Close in reverse order
 	stopLoops     context.CancelFunc // nil until the loops run
 	stopTransport context.CancelFunc // nil without a transport

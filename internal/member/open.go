@@ -177,6 +177,7 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 // startServing starts the member's background goroutines, after its data was loaded. It fails if the data directory was copied from a
 // member that is still running. It also fails if this member is the only voter, and another cluster has the same name.
 func (n *Node) startServing(ctx context.Context, id memberfile.File, members []kv.Member, peers *peerHandler) error {
+	n.snapshotAddrs = n.listedAddrs(n.id) // the log is not applied yet
 	// This data directory may have been copied from a member that is still running. Check this before connecting to the peers, because
 	// the new connections could displace those of the original member.
 	if n.originalRuns(ctx) {

@@ -37,6 +37,7 @@ func (n *Node) publishMember(ctx context.Context) error {
 		switch {
 		case err == nil:
 			retry = nil
+			n.snapshotNewAddrs(ctx)
 		case kv.CodeOf(err) == kv.Unavailable:
 			continue
 		case err.Error() != lastError:
