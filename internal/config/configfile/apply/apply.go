@@ -320,7 +320,7 @@ func (p *Plan) onlyDeletes() bool {
 	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
 }
 
-// CheckSpace returns an error if the store has no space for the plan. It changes no key. It sends one put of the plan with a condition
+// CheckSpace returns an error if the store is out of space for puts. It changes no key. It sends one put of the plan with a condition
 // that is never true, so that the store makes the same decision as for [Plan.Commit].
 func (p *Plan) CheckSpace(ctx context.Context, s kv.KV) error {
 	if p.onlyDeletes() {
@@ -330,9 +330,10 @@ func (p *Plan) CheckSpace(ctx context.Context, s kv.KV) error {
 		if op.Kind != kv.OpPut {
 			continue
 		}
+		op.Value = nil // 'concord etcd' raises the alarm NOSPACE if a value exceeds its quota, even in a branch that does not run
 		never := kv.Compare{Key: op.Key, Target: kv.CompareVersion, Relation: kv.Less, Number: 0}
 		_, err := s.Txn(ctx, kv.Txn{Compare: []kv.Compare{never}, Success: []kv.Op{op}})
-		if errors.Is(err, kv.ErrSchemaViolation) { // the put can be valid together with the other changes
+		if errors.Is(err, kv.ErrSchemaViolation) { // the real value can be valid
 			return nil
 		}
 		return err
