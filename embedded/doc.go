@@ -31,7 +31,7 @@
 //	CONCORD_LOG_LEVEL         debug, info (default), warn or error
 //
 // With dev, clients need no token. If neither address is set, further copies on one machine use the ports 2479 and 2480, 2579 and 2580,
-// and so on.
+// and so on. Each copy takes the first free pair.
 //
 // With prod, network clients need a token. Without CONCORD_ROOT_TOKEN_FILE, one copy creates the first token, and writes it to the
 // file root.token in its data directory. Calls on the [concord.Node] never need a token.
@@ -42,6 +42,8 @@
 // at its start.
 //
 // The setting memory-limit (default 75% of the available memory) applies to the whole process, including the heap of the program. If
-// OTEL_EXPORTER_OTLP_ENDPOINT is set, the member sends its traces and metrics there. Package server describes what its dependencies
-// add to the default HTTP mux.
+// OTEL_EXPORTER_OTLP_ENDPOINT is set, the member sends its traces and metrics there.
+//
+// Serve the pages of your program with your own [net/http.ServeMux]. Dependencies of this package add /debug/vars, /debug/requests and
+// /debug/events to the default mux. These pages need no token, and /debug/vars shows the command line.
 package embedded

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Run runs a member, and calls work when the member is ready. That needs a majority of the voters. The member stops when work returns.
-// If work is nil, the member runs until ctx ends.
+// Run runs a member, and calls work on a new goroutine when the member is ready. That needs a majority of the voters. The member
+// stops when work returns. If work is nil, the member runs until ctx ends.
 //
 // The context of work ends with ctx. work must then return; until it does, it can use db with another context. It must not close db.
 //
@@ -46,7 +46,7 @@ func explain(err error) error {
 	if !clierr.IsUsage(err) {
 		return err
 	}
-	hint := cmp.Or(clierr.UsageHint(err), "A setting such as --secret-file is the environment variable CONCORD_SECRET_FILE.")
+	hint := cmp.Or(clierr.UsageHint(err), "A flag --x-y is the environment variable CONCORD_X_Y.")
 	return &kv.Error{Code: kv.InvalidArgument, Message: fmt.Sprintf("%v. %s", err, hint), Err: err}
 }
 

@@ -118,7 +118,7 @@ var keepData = strings.Split("alarm,auth,quota,schema,backup dump,backup ls,back
 	"get,help,logout,lease grant,lease keep-alive,lease ls,lease ttl,lock ls,log-level,ls,role,service disable,service enable,service ls,"+
 	"service watch,issuer,token,top,user,version,wait,watch,__commands,connection,exit-codes,cluster retention,cluster level,cluster leases,cluster secret-keys,cluster demote,"+
 	"audit,blame,cluster history,cluster invite,diff,history,join,profile export,profile ls,profile show,purge,queue add,queue ls,"+
-	"cluster rotate-keys,readers,doctor,pod,"+ // test/kubernetes checks the generations of a pod
+	"cluster rotate-keys,cluster token,readers,doctor,pod,"+ // test/kubernetes checks the generations of a pod
 	"manual,serve,dev,etcd", ",") // the script straydata.txtar tests the data directory of a member
 
 func TestOwnershipTableIsComplete(t *testing.T) {

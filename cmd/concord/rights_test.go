@@ -259,6 +259,9 @@ func createCallers(t *testing.T, c *concordtest.Cluster, addr string) []callerCa
 
 // clientCommands returns the names of all commands with the flag --endpoints.
 func clientCommands(cmd *cobra.Command) (names []string) {
+	if cmd.CommandPath() == "concord cluster token" { // the same commands as 'concord token'
+		return nil
+	}
 	for _, sub := range cmd.Commands() {
 		names = append(names, clientCommands(sub)...)
 	}

@@ -28,6 +28,7 @@ import (
 var (
 	deployments = flag.Int("deployments", 1, "number of deployments of each kind")
 	rounds      = flag.Int("rounds", 2, "number of rounds from one copy to five and back")
+	election    = flag.Duration("election-timeout", 2*time.Second, "election timeout of the copies; the default suits a busy machine")
 )
 
 type instance struct {
@@ -60,7 +61,8 @@ func newSite(t *testing.T, env ...string) *site {
 	must(t, os.WriteFile(filepath.Join(keys, "secret"), []byte(concord.NewSecret()), 0o600))
 	must(t, os.WriteFile(filepath.Join(keys, "root.token"), []byte(s.token), 0o600))
 	s.env = append(env, "CONCORD_ENV=prod", "CONCORD_SECRET_FILE=keys/secret", "CONCORD_ROOT_TOKEN_FILE=keys/root.token",
-		"CONCORD_TLS_AUTHORITY=keys", "CONCORD_NO_MULTICAST=true", "CONCORD_GOSSIP_ADDR=127.0.0.1:0", "CONCORD_DNS_ADDR=off")
+		"CONCORD_TLS_AUTHORITY=keys", "CONCORD_NO_MULTICAST=true", "CONCORD_GOSSIP_ADDR=127.0.0.1:0", "CONCORD_DNS_ADDR=off",
+		"CONCORD_ELECTION_TIMEOUT="+election.String())
 	return s
 }
 

@@ -72,16 +72,23 @@ func TestThreeTerminals(t *testing.T) {
 		return string(out)
 	}
 	run("secret", "cluster.secret")
-	var copies []*cluster.Process
-	for _, name := range []string{"app1", "app2", "app3"} {
+	start := func(name string) *cluster.Process {
 		p := cluster.StartFor(t, exampleCommand(t, machine, dir, "CONCORD_NAME="+name, "CONCORD_SECRET_FILE=cluster.secret"))
-		defer p.Kill()
-		copies = append(copies, p)
-	}
-	for _, p := range copies {
-		_, err := p.WaitFor(regexp.MustCompile(`app\d is ready`))
+		t.Cleanup(p.Kill)
+		_, err := p.WaitFor(regexp.MustCompile("member starts"))
 		must(t, err)
+		return p
 	}
+	await := func(copies ...*cluster.Process) {
+		for _, p := range copies {
+			_, err := p.WaitFor(regexp.MustCompile(`app\d is ready`))
+			must(t, err)
+		}
+	}
+	first := start("app2")
+	await(first, start("app1"), start("app3"))
+	first.Kill()
+	await(start("app2")) // it must take the default port again
 	poll.Until(t, "three working voters", func() bool { return strings.HasPrefix(run("cluster", "status"), "3 of 3 voters") })
 	if members := run("cluster", "members"); strings.Count(members, " voter ") != 3 {
 		t.Errorf("members:\n%s", members)

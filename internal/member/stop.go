@@ -16,7 +16,7 @@ import (
 
 // ErrMajorityLost means that this member has stopped, although the running members need its vote.
 var ErrMajorityLost = kv.Errorf(kv.FailedPrecondition,
-	"this member has stopped, and the remaining members have no majority without it; keep its data directory")
+	"this member has stopped, and the remaining members seem to have no majority without it; keep its data directory")
 
 // Stop calls Close, and also reports whether the member has failed, or its stop has harmed the cluster.
 func (n *Node) Stop() error {
@@ -79,7 +79,9 @@ func (n *Node) stopCostsMajority(handover membership.Handover) bool {
 	}
 	c := n.CountVoters()
 	if !c.HasVote { // a learner has taken the vote, but the old voters are needed until that change is complete
-		return handover.TimedOut
+		ctx, cancel := context.WithTimeout(context.Background(), peercall.Unit(n.cfg.ElectionTimeout)/2)
+		defer cancel()
+		return handover.TimedOut && n.AwaitChanges(ctx) != nil
 	}
 	return c.Connected <= c.All/2 || handover.NoMajority
 }

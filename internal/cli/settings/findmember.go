@@ -130,19 +130,14 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 
-// findPortsOfNamedMember listens on a free pair of ports, if the member may choose its ports. Each data directory on this machine has
-// a preferred pair. A new member thus avoids the address of a stopped voter, at which it could not join.
+// findPortsOfNamedMember listens on the first free pair of ports, if the member may choose its ports. A restarted member thus gets its
+// ports back, and one member uses the default port of the command line.
 func (s *Member) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil
 	}
-	members, _ := backup.FindMembers(filepath.Dir(s.DataDir), s.Cluster.Name) // without them, the search starts at the first pair
-	preferred := slices.IndexFunc(members, func(m backup.FoundMember) bool { return m.Dir == s.DataDir })
-	if preferred < 0 {
-		preferred = len(members)
-	}
-	for i := range maxLocalMembers {
-		if err := s.listenLocal((preferred + i) % maxLocalMembers); !posix.IsError(err, syscall.EADDRINUSE) {
+	for pair := range maxLocalMembers {
+		if err := s.listenLocal(pair); !posix.IsError(err, syscall.EADDRINUSE) {
 			return err
 		}
 	}
