@@ -359,7 +359,7 @@ func TestForeignProcesses(t *testing.T) {
 	f.close(2)
 	for name, opts := range map[string][]Option{
 		"another cluster name": {Cluster("other", Listen(f.addrs[2]), NoMulticast())},
-		"no cluster name":      {func(c *Config) { c.Cluster = ClusterConfig{} }},
+		"no cluster name":      {func(c *Config) { c.Cluster, c.newDiscovery = ClusterConfig{}, nil }},
 	} {
 		if n, err := f.tryOpen(t.Context(), 2, opts...); kv.CodeOf(err) != kv.FailedPrecondition {
 			t.Errorf("open with %s: %v, %v; want code %v", name, n, err, kv.FailedPrecondition)
