@@ -294,7 +294,7 @@ func restoreOldCopies(a *action) {
 
 // splitHistory makes the log of the target member diverge from the other logs. First, all members commit value A for a key. Then the
 // other members are reset to old copies of their data. They commit value B while the target is down. After its restart, the target must
-// stop serving A.
+// stop serving A. If the target becomes the leader, all other members must stop serving B instead.
 func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	const key = "split"
 	a.raft.suspend()
@@ -328,12 +328,26 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 		return nil
 	}
 	a.report.count(historiesMet)
+	if !slices.ContainsFunc(a.others(), func(m *machine) bool { return !refusesReads(m) }) {
+		a.report.count("the history of the minority has prevailed")
+		return nil // the target has won the election, so the writes of the others are the lost ones
+	}
 	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 	defer cancel()
 	if k, err := p.node.Load().Get(ctx, key, pick(a.rng, kv.Eventual, kv.Eventual, kv.Strong)); err == nil && string(k.Value) == "lost" {
 		a.report.fail("%s still serves writes that the other members have lost, after %v", a.target.name, detectionLimit)
 	}
 	return nil
+}
+
+// refusesReads reports whether the member on m runs, and refuses reads because it is quarantined.
+func refusesReads(m *machine) bool {
+	p := m.running()
+	if p == nil {
+		return false
+	}
+	_, err := p.node.Load().Get(p.ctx, "any", kv.Eventual)
+	return errors.Is(err, kv.ErrQuarantined)
 }
 
 func (c *cluster) putOnAll(machines []*machine, key, value string) error {
