@@ -21,3 +21,31 @@ func TestLostWritesInRemovedEntries(t *testing.T) {
 		t.Errorf("LostIndex is %d, want %d", c.state.LostIndex, want)
 	}
 }
+
+// The leader would answer each rejection with the same message, and would count an acknowledgement as a copy of its own entries.
+func TestNoResponseToEntriesThatContradictCommittedOnes(t *testing.T) {
+	t.Parallel()
+	c, _, received := twoSnapshots(t)
+	c.Step(received)
+	finishWrites(t, c)
+	snapshot := received.Snapshot
+	c.Step(Input{Kind: InputApplied, Applied: &Applied{Index: snapshot.Index}})
+	term := snapshot.Term + 1
+	responds := func(previous LogPosition) bool {
+		m := appendMessage(previous, term)
+		m.From, m.To = new(uint64(2)), new(c.id)
+		if err := c.stepMessage(m, raftHeader{}); err != nil {
+			t.Fatal(err)
+		}
+		defer finishWrites(t, c)
+		return c.node.HasReady()
+	}
+	for range 2 {
+		if !responds(LogPosition{Index: snapshot.Index, Term: snapshot.Term}) {
+			t.Error("the member ignores a leader with the same log")
+		}
+		if responds(LogPosition{Index: snapshot.Index, Term: term}) {
+			t.Error("the member responds to a leader with another committed entry")
+		}
+	}
+}
