@@ -31,7 +31,8 @@
 //	CONCORD_LOG_LEVEL         debug, info (default), warn or error
 //
 // With dev, clients need no token. If neither address is set, further copies on one machine use the ports 2479 and 2480, 2579 and 2580,
-// and so on. Each copy takes the first free pair.
+// and so on. Each copy takes the first free pair. A copy with a new name cannot join at the ports of a stopped voter, so start that
+// voter first.
 //
 // With prod, network clients need a token. Without CONCORD_ROOT_TOKEN_FILE, one copy creates the first token, and writes it to the
 // file root.token in its data directory. Calls on the [concord.Node] never need a token.

@@ -236,12 +236,15 @@ func TestFailureDuringTheStopIsReported(t *testing.T) {
 	}
 }
 
-// All copies may form a cluster alone, and the copy with the data is stopped.
+// A new copy may form a cluster alone, and the copy with the data is stopped.
 func TestNoSecondClusterBesideACopyThatHasLeft(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	all := newThree(t, embedded.Set("leave-on-stop", "true"), embedded.Set("bootstrap-expect", "1"))
+	all := newThree(t, embedded.Set("leave-on-stop", "true"))
 	last, left, fresh := all[0], all[1], all[2]
+	last.opts = append(last.opts, embedded.Set("bootstrap-expect", "1"))
+	left.opts = append(left.opts, embedded.Set("join-only", "true"))
+	fresh.opts = append(fresh.opts, embedded.Set("bootstrap-expect", "1"))
 	put(t, last.start().await(), "kept")
 	left.start().await()
 	must(t, errors.Join(left.stop(), last.stop()))

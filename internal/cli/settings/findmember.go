@@ -130,8 +130,8 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 
-// findPortsOfNamedMember listens on the first free pair of ports, if the member may choose its ports. A restarted member thus gets its
-// ports back, and one member uses the default port of the command line.
+// findPortsOfNamedMember listens on the first free pair of ports, if the member may choose its ports. A member that restarts
+// while the others run thus gets its ports back.
 func (s *Member) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil

@@ -157,6 +157,9 @@ func (b *Bootstrapper) logProblems() {
 	maps.DeleteFunc(b.logged, func(name string, _ loggedProblem) bool { return problems[name] == nil })
 	if reason := b.waitingReason(problems); reason != b.waitingFor {
 		b.waitingFor = reason
+		if b.machine.seesFormerMember() && !b.cfg.JoinOnly {
+			b.cfg.Logger.Warn("bootstrap is waiting for the earlier cluster", "reason", reason)
+		}
 		if b.cfg.OnWaiting != nil {
 			b.cfg.OnWaiting(reason)
 		}
