@@ -87,7 +87,11 @@ func shortenFile(a *action) {
 }
 
 func deleteFile(a *action) {
-	a.damageFile(func(name string, _, _ int64) error { return removeDurably(a.target.disk, name) })
+	a.damageFile(func(name string, _, _ int64) error {
+		// A real member leaves a lock file, by which it recognizes its directory. The disk in memory locks without creating that file.
+		lockErr := vfs.ReplaceFile(a.target.disk, path.Join(dataDir, "LOCK"), nil)
+		return errors.Join(lockErr, removeDurably(a.target.disk, name))
+	})
 }
 
 func removeDurably(disk *vfs.Mem, name string) error {
