@@ -153,7 +153,8 @@ func TestRecover(t *testing.T) {
 		t.Errorf("second stop: %v", err)
 	}
 	_ = all[2].stop() // it may not have noticed yet that it is the last one
-	for _, recovery := range []func(context.Context, ...embedded.Option) (embedded.Recovery, error){embedded.PreviewRecovery, embedded.Recover} {
+	type step = func(context.Context, ...embedded.Option) (embedded.Recovery, error)
+	for _, recovery := range []step{embedded.PreviewRecovery, embedded.Recover} {
 		if r, err := recovery(t.Context(), all[1].opts...); err != nil || len(r.Removed) != 2 || r.Status.Keys != 1 {
 			t.Fatalf("got %+v, %v", r, err)
 		}

@@ -264,7 +264,9 @@ func TestMassFailure(t *testing.T) {
 		survivor := register(t, s, web(4))
 		states := record(t, s, "web")
 		after(ttl)
-		if got, want := states(), "[0 1 2 3 4][0! 1! 2! 3 4]"; got != want {
+		// The time of the failure is stored in a second write, which the watch can report separately.
+		const retained = "[0! 1! 2! 3 4]"
+		if got, want := states(), "[0 1 2 3 4]"+retained; got != want && got != want+retained {
 			t.Errorf("got the states %s, want %s", got, want)
 		}
 		c.Kill(old)

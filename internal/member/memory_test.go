@@ -49,6 +49,7 @@ func TestMemoryLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	keys := fill(t, n, 64<<10)
+	poll.Until(t, "the next measurement finds the member full", func() bool { _, _, full := n.memory.Usage(); return full })
 	if got := n.Status().MemoryBytes; got > memlimit.Min {
 		t.Errorf("the state uses %d bytes, want at most %d", got, memlimit.Min)
 	}

@@ -17,7 +17,8 @@ func TestMemberThatLeftAtItsStopKeepsItsDirectory(t *testing.T) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := memberfile.Save(vfs.OS(), dir, memberfile.File{ID: 1, ClusterID: 2, Name: "old-host", ClusterName: "app", Left: true}); err != nil {
+	left := memberfile.File{ID: 1, ClusterID: 2, Name: "old-host", ClusterName: "app", Left: true}
+	if err := memberfile.Save(vfs.OS(), dir, left); err != nil {
 		t.Fatal(err)
 	}
 	s, err := ForProgram(map[string]string{"cluster": "app", "secret": concord.NewSecret(), "leave-on-stop": "true"})
