@@ -125,8 +125,8 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// Set author.Reverts if the undo reverts a single change. A large change can span several revisions, which Author.Continues links.
-	// Use the newest of these revisions.
+	// If the undo reverts exactly one change, record the newest revision of that change. A large change is written as several
+	// revisions; each later one has the number of the first in Author.Continues.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision

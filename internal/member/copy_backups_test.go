@@ -18,7 +18,9 @@ func (bucketScheduler) Report() (kv.BackupSchedule, *kv.BackupTest) {
 	return own, nil
 }
 
-func (s bucketScheduler) Prepare(_ context.Context, old kv.StoredBackupSchedule, _ kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
+func (s bucketScheduler) Prepare(
+	_ context.Context, old kv.StoredBackupSchedule, _ kv.BackupScheduleChange,
+) (kv.StoredBackupSchedule, error) {
 	own, _ := s.Report()
 	return kv.StoredBackupSchedule{BackupSchedule: own, Version: old.Version}, nil
 }

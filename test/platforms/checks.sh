@@ -88,7 +88,9 @@ restart() {
 	has_large
 }
 
-start_peer() { start "n$1" serve --name "n$1" --client-addr "127.0.0.$1:2379" --peers n1=127.0.0.1:2380,n2=127.0.0.1:2480,n3=127.0.0.1:2580; }
+start_peer() {
+	start "n$1" serve --name "n$1" --client-addr "127.0.0.$1:2379" --peers n1=127.0.0.1:2380,n2=127.0.0.1:2480,n3=127.0.0.1:2580
+}
 
 # Each member misses a write, so the leader is also killed.
 cluster() {

@@ -53,7 +53,9 @@ func HintFor(err error) string {
 
 func findHint(err error) hint {
 	for _, h := range hints {
-		if (h.is == nil || posix.IsError(err, h.is)) && (h.code == 0 || h.code == kv.CodeOf(err)) {
+		matchesError := h.is == nil || posix.IsError(err, h.is)
+		matchesCode := h.code == 0 || h.code == kv.CodeOf(err)
+		if matchesError && matchesCode {
 			return h
 		}
 	}

@@ -114,6 +114,7 @@ func (r *recoveryResult) text(dir string) string {
 		fmt.Fprintf(&b, "access     %s\n"+
 			"           Repeat any revocation that may be lost, and revoke the tokens of the lost machines\n", strings.Join(r.Lines(), ", "))
 	}
+	removedOrDiverged := r.Member.Left || r.Member.DataMismatch
 	switch {
 	case !r.Done && len(r.Damage) > 0 && len(r.Others) > 0:
 		fmt.Fprintf(&b, "Nothing was changed. If the other members have a quorum, start this member with 'concord serve --rejoin' and its "+
@@ -127,7 +128,7 @@ func (r *recoveryResult) text(dir string) string {
 	case !r.Done && len(r.Others) > 0:
 		fmt.Fprintf(&b, "Nothing was changed. If a quorum of the members can still be started, start them: no data is lost.\n"+
 			"Otherwise, 'concord cluster recover %s --yes' removes the other members.\n", dir)
-	case !r.Done && (r.Member.Left || r.Member.DataMismatch):
+	case !r.Done && removedOrDiverged:
 		fmt.Fprintf(&b, "Nothing was changed. This member was removed from its cluster, or its data differed from that of the others.\n"+
 			"'concord cluster recover %s --yes' lets it continue with this data.\n", dir)
 	case !r.Done:

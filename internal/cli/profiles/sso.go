@@ -52,7 +52,8 @@ func target(ctx context.Context, env *cmdutil.Env) (*profile.Profile, error) {
 	p, err := env.Profile()
 	name, _ := profile.Default() // empty if there are several profiles
 	mayUseDefault := p == nil && err == nil && name != "" && cmdutil.ConnectionVariable() == ""
-	if mayUseDefault && (!env.HasEndpointsFlag() || trustsEndpoints(ctx, env, name)) {
+	targetsDefaultCluster := mayUseDefault && (!env.HasEndpointsFlag() || trustsEndpoints(ctx, env, name))
+	if targetsDefaultCluster {
 		p, err = profile.Load(name) // flags such as --tls-ca modify the default profile
 	}
 	switch {

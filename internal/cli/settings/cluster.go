@@ -84,7 +84,8 @@ func (c *Cluster) check(s *Member) error {
 	}
 	c.findMember = s.Name == "" && s.DataDir == ""
 	hasDefaultPorts := s.Env == "dev" && s.ClientAddr == "" && s.Peers.Addr == ""
-	c.findPorts = hasDefaultPorts && (c.findMember || s.embedded)
+	mayChoosePorts := c.findMember || s.embedded
+	c.findPorts = hasDefaultPorts && mayChoosePorts
 	s.Peers.Addr = cmp.Or(s.Peers.Addr, DefaultPeerAddr)
 	return nil
 }

@@ -20,7 +20,7 @@ type Settings struct {
 	// members must use the same names. Nil means that there is no list.
 	Peers map[string][]string
 	// Expect is the number of processes that form a new cluster if there is no member list. All processes must use the same value.
-	// Start fewer than 2*Expect processes without data, or they could form two separate clusters.
+	// If twice as many processes start with empty data directories, they can split into two groups that each form a cluster.
 	Expect int
 	// Addrs are the peer addresses of this process. They are ignored if there is a member list.
 	Addrs []string

@@ -45,7 +45,8 @@ func TestLateNetworkReplacesProvisionalAddress(t *testing.T) {
 		Route:       func(string) []string { return []string{route} },
 		Provisional: []netip.AddrPort{netip.MustParseAddrPort(route)},
 	}
-	a := NewAddresses(kv.Member{ID: 1, PeerAddrs: []string{route}, ClientAddrs: []string{"127.0.0.1:2379"}}, 1, network, func(_, _ []string) {})
+	self := kv.Member{ID: 1, PeerAddrs: []string{route}, ClientAddrs: []string{"127.0.0.1:2379"}}
+	a := NewAddresses(self, 1, network, func(_, _ []string) {})
 	for _, route = range []string{"127.0.0.1:2380", "10.0.0.1:2380"} {
 		a.followMachine(nil)
 		want := []string{route, "127.0.0.1:2379"}

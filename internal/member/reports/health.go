@@ -46,8 +46,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 	memory := rep.host.Memory.Condition()
 	caughtUp := lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
-	// Report it as serious if a learner has reached its memory limit. The cluster keeps accepting writes, so the learner falls behind.
-	// Its clients must switch to other members.
+	// A learner at its memory limit falls behind, because the voters keep accepting writes. Mark the condition as serious, so that
+	// its clients switch to other members.
 	if slices.Contains(s.Learners, uint64(rep.host.ID)) {
 		_, _, full := rep.host.Memory.Usage()
 		memory.Minor = !full
