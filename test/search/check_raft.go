@@ -147,8 +147,6 @@ func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 		r.report.fail("%s uses the ID %v again, although %s", name, from, cause)
 	}
 	switch m.GetType() {
-	case raftpb.MsgApp:
-		r.checkAppend(name, m)
 	case raftpb.MsgPreVote:
 		r.checkCampaign(name, applied, m)
 	case raftpb.MsgVote:
@@ -161,10 +159,12 @@ func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 	}
 }
 
-// checkAppend checks that a leader does not send the same log entries to a follower too often. The duplicates could otherwise
-// use up the bandwidth, so that the follower would never catch up.
-func (r *raftChecker) checkAppend(name string, m *raftpb.Message) {
-	if len(m.GetEntries()) == 0 {
+// appendQueued checks that a leader does not send the same log entries to a follower too often. The duplicates could otherwise
+// use up the bandwidth, so that the follower would never catch up. Call it only for a MsgApp that the transport has accepted.
+func (r *raftChecker) appendQueued(name string, m *raftpb.Message) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.suspended || len(m.GetEntries()) == 0 {
 		return
 	}
 	link := [2]kv.MemberID{kv.MemberID(m.GetFrom()), kv.MemberID(m.GetTo())}
@@ -290,11 +290,18 @@ const wireRaft = 1
 
 func (o observedTransport) Send(to uint64, ch replica.Channel, payload []byte) bool {
 	p, m := o.process, new(raftpb.Message)
-	if payload[0] == wireRaft && proto.Unmarshal(payload[1:], m) == nil && !p.crashed.Load() {
-		o.raft.sent(p.machine.name, p.applied.Load(), m)
-		if m.GetType() == raftpb.MsgApp && p.leaderTerm.Swap(m.GetTerm()) != m.GetTerm() {
-			p.machine.notify(wonElection, 0)
-		}
+	isRaftMessage := payload[0] == wireRaft && proto.Unmarshal(payload[1:], m) == nil
+	if !isRaftMessage || p.crashed.Load() {
+		return o.Transport.Send(to, ch, payload)
 	}
-	return o.Transport.Send(to, ch, payload)
+	o.raft.sent(p.machine.name, p.applied.Load(), m)
+	isAppend := m.GetType() == raftpb.MsgApp
+	if isAppend && p.leaderTerm.Swap(m.GetTerm()) != m.GetTerm() {
+		p.machine.notify(wonElection, 0)
+	}
+	queued := o.Transport.Send(to, ch, payload)
+	if isAppend && queued {
+		o.raft.appendQueued(p.machine.name, m)
+	}
+	return queued
 }

@@ -18,9 +18,11 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest/lincheck"
@@ -132,13 +134,6 @@ func TestRaftControls(t *testing.T) {
 		"votes twice in term 5": func(r *raftChecker) {
 			r.sent("n1", 0, message(raftpb.MsgVote, 2))
 			r.sent("n1", 0, message(raftpb.MsgVoteResp, 3))
-		},
-		"more than 10 times": func(r *raftChecker) {
-			probe := message(raftpb.MsgApp, 2)
-			probe.Entries = []*raftpb.Entry{{}}
-			for range maxCopies + 1 {
-				r.sent("n1", 0, probe)
-			}
 		},
 		"again, although its log was deleted": func(r *raftChecker) {
 			r.forbid(1, "its log was deleted")
@@ -430,4 +425,33 @@ func TestEndOfWorkingMemberIsFound(t *testing.T) {
 
 func TestLeaderZoneControl(t *testing.T) {
 	wantFinding(t, checkRolesInLeaderZone([]kv.Role{kv.LearnerRole, kv.Follower}), "not in the leader zone")
+}
+
+// fixedTransport accepts all messages or none.
+type fixedTransport struct {
+	replica.Transport
+	accepts bool
+}
+
+func (f fixedTransport) Send(uint64, replica.Channel, []byte) bool { return f.accepts }
+
+// Late acknowledgements of a stopped follower make the leader try the same entries again. These attempts use no bandwidth.
+func TestOnlyQueuedCopiesOfEntriesCount(t *testing.T) {
+	probe := &raftpb.Message{Type: raftpb.MsgApp.Enum(), Entries: []*raftpb.Entry{{}}}
+	payload, err := proto.MarshalOptions{}.MarshalAppend([]byte{wireRaft}, probe)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sendCopies := func(link fixedTransport) error {
+		checker := newRaftChecker(newReport(slog.New(slog.DiscardHandler)))
+		observed := observedTransport{Transport: link, process: &process{machine: &machine{name: "n1"}}, raft: checker}
+		for range maxCopies + 1 {
+			observed.Send(2, 0, payload)
+		}
+		return checker.report.err()
+	}
+	if err := sendCopies(fixedTransport{accepts: false}); err != nil {
+		t.Errorf("dropped messages: %v", err)
+	}
+	wantFinding(t, sendCopies(fixedTransport{accepts: true}), "more than 10 times")
 }
