@@ -12,11 +12,11 @@ bench-embedded: ## compare Concord with hashicorp/raft and etcd in one process (
 bench-writer: ## compare one writer on one member with fdatasync of the same disk
 	go -C test/bench run ./embedded -mode writer -rounds 40
 
-bench-restart: build ## measure the restart time and the memory of a member with KEYS (1000000) keys after kill -9
-	go -C test/bench run ./restart -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
+bench-scale: build ## under load, restart, extend, back up and restore three members with KEYS (1000000) keys
+	go -C test/bench run ./scale -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
 
 bench: bench-release bench-client bench-peers bench-history bench-journal bench-locks bench-handover
-bench: bench-config bench-embedded bench-restart ## measure the main figures of docs/contributing/benchmarks.md
+bench: bench-config bench-embedded bench-scale ## measure the main figures of docs/contributing/benchmarks.md
 
 bench-client: build ## compare Concord's Go client on Concord with etcd's client on etcd, with 1,000 goroutines
 	for members in 1 3; do for store in concord-own-nohistory concord-own; do \

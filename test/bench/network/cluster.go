@@ -247,6 +247,33 @@ func (c *servers) stop() {
 	}
 }
 
+// usage is the CPU time and the number of context switches of all members.
+type usage struct {
+	cpu      time.Duration
+	switches int64
+}
+
+func (u usage) since(before usage) usage {
+	return usage{cpu: u.cpu - before.cpu, switches: u.switches - before.switches}
+}
+
+// per divides u by the number of operations. It leaves the rate and the latencies of the result empty.
+func (u usage) per(operations float64) result {
+	return result{cpu: u.cpu.Seconds() * 1e6 / operations, switches: float64(u.switches) / operations}
+}
+
+func (c *servers) usage() (u usage, err error) {
+	for _, p := range c.processes {
+		switches, err := p.ContextSwitches()
+		if err != nil {
+			return usage{}, err
+		}
+		u.switches += switches
+	}
+	u.cpu, err = c.cpu()
+	return u, err
+}
+
 // cpu returns the CPU time that all members have used.
 func (c *servers) cpu() (total time.Duration, err error) {
 	each, err := c.memberCPU()
@@ -282,22 +309,11 @@ func (c *servers) memberCPU() (each []time.Duration, err error) {
 // field is VmRSS or VmHWM, for example.
 func (c *servers) memory(field string) (total float64, err error) {
 	for _, p := range c.processes {
-		data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Cmd.Process.Pid))
+		bytes, err := p.Memory(field)
 		if err != nil {
 			return 0, err
 		}
-		kb := 0.0
-		for line := range strings.Lines(string(data)) {
-			if rest, ok := strings.CutPrefix(line, field+":"); ok {
-				if _, err := fmt.Sscan(rest, &kb); err != nil {
-					return 0, err
-				}
-			}
-		}
-		if kb == 0 {
-			return 0, fmt.Errorf("/proc/%d/status has no field %s", p.Cmd.Process.Pid, field)
-		}
-		total += kb / 1024
+		total += float64(bytes) / (1 << 20)
 	}
 	return total, nil
 }
@@ -305,7 +321,7 @@ func (c *servers) memory(field string) (total float64, err error) {
 // resetPeakMemory resets VmHWM, the peak resident memory, to the current resident memory.
 func (c *servers) resetPeakMemory() error {
 	for _, p := range c.processes {
-		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.Cmd.Process.Pid), []byte("5"), 0); err != nil {
+		if err := p.ResetPeakMemory(); err != nil {
 			return err
 		}
 	}

@@ -74,7 +74,7 @@ func (s *settings) measureFanout(ctx context.Context, clusters []*servers, op st
 func (f fanout) measure(ctx context.Context, c *servers, receivers []*eventCounter, size int) (measurement, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	before, err := c.cpu()
+	before, err := c.usage()
 	if err != nil {
 		return measurement{}, err
 	}
@@ -107,8 +107,8 @@ func (f fanout) measure(ctx context.Context, c *servers, receivers []*eventCount
 	}
 	all.Wait()
 	m.Elapsed = time.Since(start)
-	after, err := c.cpu()
-	m.cpu = after - before
+	after, err := c.usage()
+	m.usage = after.since(before)
 	return m, err
 }
 

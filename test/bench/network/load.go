@@ -23,7 +23,7 @@ import (
 // measurement contains the results of a load.
 type measurement struct {
 	*bench.Result
-	cpu time.Duration // CPU time of all servers
+	usage
 }
 
 // add adds the results of a later measurement to m. An empty measurement changes nothing.
@@ -33,31 +33,35 @@ func (m *measurement) add(more measurement) {
 	} else if more.Result != nil {
 		m.Add(more.Result)
 		m.cpu += more.cpu
+		m.switches += more.switches
 	}
 }
 
-// timed calls run, and adds the CPU time of the servers to its result.
+// timed calls run, and adds the CPU time and the context switches of the servers to its result.
 func (c *servers) timed(run func() (*bench.Result, error)) (measurement, error) {
-	before, err := c.cpu()
+	before, err := c.usage()
 	if err != nil {
 		return measurement{}, err
 	}
 	r, err := run()
-	after, cpuErr := c.cpu()
-	return measurement{r, after - before}, errors.Join(err, cpuErr)
+	after, usageErr := c.usage()
+	return measurement{r, after.since(before)}, errors.Join(err, usageErr)
 }
 
 // result is the result of one round.
 type result struct {
 	rate     float64 // operations per second
 	cpu      float64 // CPU time of all servers per operation, in microseconds
+	switches float64 // context switches of all servers per operation
 	p50, p99 time.Duration
 }
 
 func (m *measurement) result() result {
-	return result{
-		rate: m.Rate(), cpu: m.cpu.Seconds() * 1e6 / float64(m.Latency.Count()), p50: m.Latency.Quantile(0.5), p99: m.Latency.Quantile(0.99),
-	}
+	r := m.per(float64(m.Latency.Count()))
+	r.rate = m.Rate()
+	r.p50 = m.Latency.Quantile(0.5)
+	r.p99 = m.Latency.Quantile(0.99)
+	return r
 }
 
 // call makes one request and checks the response.

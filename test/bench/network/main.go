@@ -278,11 +278,12 @@ func (s *settings) refresh(ctx context.Context, clusters []*servers) error {
 // cluster and each other cluster.
 func report(clusters []*servers, results [][]result, what string) {
 	for i, c := range clusters {
-		fmt.Printf("%s  %-12s %8.0f ops/s  p50 %-8v p99 %-8v  %6.1f µs server CPU/op\n", what, c.name,
+		fmt.Printf("%s  %-12s %8.0f ops/s  p50 %-8v p99 %-8v  %6.1f µs server CPU/op  %5.1f switches/op\n", what, c.name,
 			median(results[i], func(r result) float64 { return r.rate }),
 			time.Duration(median(results[i], func(r result) float64 { return float64(r.p50) })).Round(10*time.Microsecond),
 			time.Duration(median(results[i], func(r result) float64 { return float64(r.p99) })).Round(10*time.Microsecond),
-			median(results[i], func(r result) float64 { return r.cpu }))
+			median(results[i], func(r result) float64 { return r.cpu }),
+			median(results[i], func(r result) float64 { return r.switches }))
 	}
 	for i, c := range clusters[1:] {
 		var rates, cpu []float64

@@ -23,17 +23,19 @@ type measureRound func(context.Context, *servers) (result, error)
 
 func (s *settings) releaseRows() []releaseRow {
 	const many = "--clients 100 --conns 10 "
-	one, both := []int{1}, []int{1, 3}
+	one, three, both := []int{1}, []int{3}, []int{1, 3}
 	all := slices.Concat([]string{"concord"}, s.releases, []string{"etcd"})
 	own, last := []string{"concord-" + withOwnClient, "etcd"}, all[:2]
 	return []releaseRow{
+		{"put, 1 caller", three, all, s.goClient("put", 1)},
+		{"put, 3 callers", three, all, s.goClient("put", 3)},
 		{"benchmark put", one, all, s.etcdTool(20_000, many+"put --total 20000 --val-size 256 --key-space-size 10000")},
-		{"benchmark range", one, all, s.etcdTool(20_000, many+"range ready --total 20000")},
+		{"benchmark range", both, all, s.etcdTool(20_000, many+"range ready --total 20000")},
 		{"benchmark lease-keepalive", one, all, s.etcdTool(15_000, many+"lease-keepalive --total 15000")},
 		{"benchmark watch", both, all, s.etcdTool(300_000, "--clients 10 --conns 10 watch --put-total 300 --streams 10 --watch-per-stream 100")},
 		{"1,000 watches, 100 puts per second", one, last, s.steadyEvents},
-		{"own Go client, put", both, own, s.goClient("put")},
-		{"own Go client, get", both, own, s.goClient("get")},
+		{"own Go client, put", both, own, s.goClient("put", 1000)},
+		{"own Go client, get", both, own, s.goClient("get", 1000)},
 		{"concord bench put", both, last, s.benchCommand("put")},
 		{"concord bench get", both, last, s.benchCommand("get")},
 	}
@@ -52,8 +54,9 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 		}
 	}
 	fmt.Printf("Each ratio divides the value of Concord by the other value: the median and the range of %d alternating rounds.\n\n", s.rounds)
-	fmt.Println("| members | load | compared with | per second | throughput ratio | CPU time in µs | CPU time ratio | median latency in ms |")
-	fmt.Println("|---|---|---|---|---|---|---|---|")
+	fmt.Println("| members | load | compared with | per second | throughput ratio | CPU time in µs | CPU time ratio " +
+		"| context switches | median latency in ms |")
+	fmt.Println("|---|---|---|---|---|---|---|---|---|")
 	for _, r := range s.releaseRows() {
 		if !strings.Contains(r.name, s.only) {
 			continue
@@ -104,10 +107,13 @@ func (s *settings) compareStores(ctx context.Context, r releaseRow, clusters []*
 
 func compareCells(own, other []result) string {
 	rate, cpu := func(r result) float64 { return r.rate }, func(r result) float64 { return r.cpu }
+	switches := func(r result) float64 { return r.switches }
 	latency := "not measured"
 	if p50 := func(r result) float64 { return r.p50.Seconds() * 1000 }; own[0].p50 > 0 {
 		latency = fmt.Sprintf("%.1f / %.1f", median(own, p50), median(other, p50))
 	}
-	return fmt.Sprintf("%.0f / %.0f | %s | %.1f / %.1f | %s | %s", median(own, rate), median(other, rate), ratioOf(own, other, rate),
-		median(own, cpu), median(other, cpu), ratioOf(own, other, cpu), latency)
+	return fmt.Sprintf("%.0f / %.0f | %s | %.1f / %.1f | %s | %.3g / %.3g | %s",
+		median(own, rate), median(other, rate), ratioOf(own, other, rate),
+		median(own, cpu), median(other, cpu), ratioOf(own, other, cpu),
+		median(own, switches), median(other, switches), latency)
 }

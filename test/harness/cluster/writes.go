@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -29,6 +30,13 @@ func (w *Writes) Put(ctx context.Context, c *client.Client) error {
 	defer w.mu.Unlock()
 	w.acked = append(w.acked, key)
 	return nil
+}
+
+// Clone returns a copy that contains the writes which were acknowledged so far.
+func (w *Writes) Clone() *Writes {
+	clone := &Writes{acked: slices.Clone(w.keys())}
+	clone.started.Store(w.started.Load())
+	return clone
 }
 
 // Acknowledged returns the number of successful writes.

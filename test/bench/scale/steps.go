@@ -1,0 +1,113 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"github.com/concord-kv/concord/test/harness/cluster"
+)
+
+// growToThree starts the stopped members, and waits until all three members vote and write.
+func (b *benchmark) growToThree(ctx context.Context) error {
+	for _, m := range b.members {
+		if m.Process != nil {
+			continue
+		}
+		if err := m.Start(); err != nil {
+			return err
+		}
+	}
+	for _, m := range b.members {
+		if err := b.awaitWrite(ctx, m); err != nil {
+			return err
+		}
+	}
+	return cluster.Retry(ctx, stepTimeout, func(ctx context.Context) error {
+		members, err := b.client.Members(ctx)
+		for _, m := range members {
+			if m.Learner {
+				return fmt.Errorf("%s is a learner", m.Name)
+			}
+		}
+		return err
+	})
+}
+
+func (b *benchmark) restartFollower(ctx context.Context) error {
+	_, follower, err := b.roles(ctx)
+	if err != nil {
+		return err
+	}
+	follower.Kill()
+	return b.growToThree(ctx)
+}
+
+func (b *benchmark) restartLeader(ctx context.Context) error {
+	leader, _, err := b.roles(ctx)
+	if err != nil {
+		return err
+	}
+	leader.Kill()
+	return b.growToThree(ctx)
+}
+
+func (b *benchmark) transferLeadership(ctx context.Context) error {
+	_, follower, err := b.roles(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = b.client.ClusterMoveLeader(ctx, follower.Name)
+	return err
+}
+
+// checkAndRemoveFollower frees the memory and the disk space for a new member.
+func (b *benchmark) checkAndRemoveFollower(ctx context.Context) error {
+	if err := b.check(ctx); err != nil {
+		return err
+	}
+	leader, follower, err := b.roles(ctx)
+	if err != nil {
+		return err
+	}
+	if err := b.destroy(follower); err != nil {
+		return err
+	}
+	_, err = b.direct[leader].ClusterRemove(ctx, follower.Name)
+	return err
+}
+
+func (b *benchmark) backupFile() string { return filepath.Join(b.Dir, "backup") }
+
+func (b *benchmark) createBackup(ctx context.Context) error {
+	leader, _, err := b.roles(ctx)
+	if err != nil {
+		return err
+	}
+	b.inBackup = b.writes.Clone()
+	return b.command(ctx, "backup", "create", b.backupFile(), "--endpoints", leader.ClientAddr)
+}
+
+func (b *benchmark) checkAndDestroy(ctx context.Context) error {
+	if err := b.check(ctx); err != nil {
+		return err
+	}
+	for _, m := range b.members {
+		if err := b.destroy(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *benchmark) restore(ctx context.Context) error {
+	first := b.members[0]
+	b.writes = b.inBackup
+	if err := b.command(ctx, "backup", "restore", b.backupFile(), "--name", first.Name, "--data-dir", b.dataDir(first)); err != nil {
+		return err
+	}
+	if err := first.Start(); err != nil {
+		return err
+	}
+	return b.awaitWrite(ctx, first)
+}
