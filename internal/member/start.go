@@ -22,6 +22,8 @@ import (
 // Some directories are refused without this decision:
 //
 //   - The directory is locked by another member, cannot be read, or has a newer format; see inspect.
+//   - The directory has no data, because a command such as a restore was interrupted; see datadir.CheckInterrupted and
+//     datadir.FinishReplace.
 //   - The directory is new, and another program uses a name in it that the member needs; see lockDir.
 //   - The directory is a copy of that of a running member; see copy.go.
 //   - The state shows that the cluster has retired the secret of the member; see checkSecret.
@@ -102,6 +104,7 @@ func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err
 	s.facts.HasLog = true
 
 	s.damageErr = err
+	// MixedFiles is the default. It also covers an undecodable bootstrap record, and damaged files of a member without peers.
 	s.facts.Damage = start.MixedFiles
 	if _, damaged := errors.AsType[*damageError](err); damaged {
 		s.facts.Damage = start.DamagedFiles

@@ -24,7 +24,7 @@
 //	its data is known to differ, and Rejoin is set   Differs             discard
 //	a leader has shown that entries are missing      LostEntries         heal (*)
 //	it has a cluster ID, but no log                  LostLog             heal (*)
-//	its files come from different directories        Mixed               refuse (*)
+//	it is unusable, but not healable; see MixedFiles Mixed               refuse (*)
 //	the log or a needed snapshot is damaged          Damaged             heal (*)
 //	it has a cluster ID                              Intact              run, even with Rejoin
 //	its data was discarded earlier                   Joining             wait until the cluster admits the member
@@ -33,8 +33,10 @@
 // In the lines with (*), Options.Rejoin changes the action to discard. A member without Options.HasPeers knows no other
 // member that could supply the data. It runs in the states New and Intact, and refuses in all other states.
 //
-// To heal, the member asks the other members whether they can replace its data. It discards the data if they can, and
-// refuses to start otherwise. It asks only if Options.Heal is set; actionAfterLoss has the complete rule.
+// "Heal" stands for two decisions. The first is [Wait]: the member asks the other members whether they can replace its data.
+// The second is [Discard] if they can, and [Refuse] otherwise. Without Options.Heal, the member refuses at once; actionAfterLoss
+// has the complete rule.
 //
-// A discard deletes no data. It moves the data to another directory, and the member joins its cluster with a new ID.
+// A discard moves the data to another directory, and the member joins its cluster with a new ID. When the member has caught up
+// after an automatic discard, it deletes the data of earlier automatic discards; see Decision.Automatic.
 package start

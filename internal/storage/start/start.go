@@ -50,8 +50,8 @@ type Damage uint8
 // The results of reading the data.
 const (
 	NoDamage     Damage = iota
-	DamagedFiles        // a file is damaged, or a part of the data is missing
-	MixedFiles          // the files belong to different members or clusters
+	DamagedFiles        // a file is damaged, or a part of the data is missing, and peers may be able to replace it
+	MixedFiles          // any other unusable data, such as files of different members or clusters; it is never healed
 )
 
 // Answer states whether the other members can replace the data of a damaged member.
