@@ -170,7 +170,7 @@ func (c *Core) checkCampaign() {
 // Durations that keep an unsuitable voter from becoming the leader. Each value is a number of election timeouts.
 const (
 	campaignDelay = 4  // how long a voter that would be a bad leader waits before it campaigns
-	resignMemory  = 20 // how long a member counts as a bad leader after it has stepped down
+	resignMemory  = 20 // how long a member counts as a bad leader after it has resigned; see State.Resigned
 )
 
 // campaign starts an election. A voter that would be a bad leader first waits, so that another voter can win; otherwise it could win,
@@ -188,8 +188,8 @@ func (c *Core) campaign() {
 }
 
 // wouldBeBadLeader reports whether this voter should let others campaign first. There are two such cases. In the first, this voter has
-// recently stepped down as leader; see [State.Resigned]. In the second, it has a fault or cannot reach a majority, and another voter has
-// neither problem.
+// recently resigned by rule 2 or 3 of [Core.checkLeadership]; other ways to step down do not count. In the second, it has a fault or
+// cannot reach a majority, and another voter has neither problem.
 func (c *Core) wouldBeBadLeader() bool {
 	if c.conf.isOnlyVoter(c.id) {
 		return false

@@ -46,7 +46,8 @@ func (c *Core) startTenure() {
 //     has a reason to wait: its own log write (see [Core.updateTenure]), or a voter that catches up.
 //  4. A log write has taken one election timeout: transfer. A leader applies only entries that are on its own disk.
 //  5. The leader is outranked: its successor has a higher [grade]. Transfer, because the leader has a fault, or lacks a
-//     link to a working voter, whose clients cannot write.
+//     link to a working voter, whose clients cannot write. The leader first waits one election timeout, unless its fault is
+//     local. It makes at most one attempt in three election timeouts.
 //  6. The disk of the successor has repeatedly been much faster: transfer; see [diskComparison].
 //
 // Rules 1, 3, 4 and 5 do not apply if the other voters are slow too (see [detector.othersAreSlow]), so an overloaded cluster
@@ -54,7 +55,9 @@ func (c *Core) startTenure() {
 // in the other cases, some clients cannot write until the leader changes.
 //
 // The leadership also moves without this function: by an election when the leader is silent or its connection closes (see
-// [election]), and by [InputTransferLeader], which an operator, a clean stop and the autopilot cause.
+// [election]), and by [InputTransferLeader], which an operator, a clean stop and the autopilot cause. In addition, raft makes a
+// leader step down if no majority has answered for an election timeout (CheckQuorum), or if it is removed or demoted
+// (StepDownOnRemoval).
 func (c *Core) checkLeadership() {
 	t, d := &c.tenure, c.detector
 	now := c.runTime()

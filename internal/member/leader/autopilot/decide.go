@@ -168,8 +168,8 @@ func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
 
-// works reports whether the member is in contact with the leader and has no known [replica.Fault]. Package replica has a similar test,
-// which allows a member to be silent for twice as long.
+// works reports whether the member is in contact with the leader and has no known [replica.Fault]. This is stricter than the failure
+// detector of package replica, which supplies the fault: the detector allows two election timeouts of silence, and works allows one.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
 // downFor returns for how long the member has been down; this time is compared with DeadAfter. A voter is down while it is silent or has
