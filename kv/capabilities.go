@@ -10,6 +10,8 @@ import (
 
 // Capabilities contains the optional features of a member, beyond [Store] and [Cluster]. A nil field means that the member lacks that
 // feature. A server reads the capabilities once, when it starts; see [CapabilitiesOf].
+//
+// Do not add fields. Package internal/keys/wiring describes the one way to add a function of a member.
 type Capabilities struct {
 	// Owner is the store or cluster that has created this value. A wrapper that embeds a member inherits the member's Capabilities
 	// method, so Owner is then not the wrapper. [CapabilitiesOf] detects such wrappers in this way.
