@@ -65,7 +65,8 @@ type keysResponse struct {
 // decode reports whether b is well-formed. r does not share the memory of b.
 func (r *keysResponse) decode(b []byte, keysOnly bool) bool {
 	for f := (extension.Field{}); len(b) > 0; {
-		switch b = f.Consume(b); f.Tag {
+		b = f.Consume(b)
+		switch f.Tag {
 		case extension.Malformed:
 			return false
 		case extension.BytesField + 1:
@@ -92,7 +93,8 @@ func (r *keysResponse) decode(b []byte, keysOnly bool) bool {
 
 func (r *keysResponse) decodeHeader(b []byte) bool {
 	for f := (extension.Field{}); len(b) > 0; {
-		switch b = f.Consume(b); f.Tag {
+		b = f.Consume(b)
+		switch f.Tag {
 		case extension.Malformed:
 			return false
 		case extension.IntegerField + 1:
@@ -108,7 +110,8 @@ func (r *keysResponse) decodeHeader(b []byte) bool {
 
 func decodeKV(b []byte) (k kv.KeyValue, ok bool) {
 	for f := (extension.Field{}); len(b) > 0; {
-		switch b = f.Consume(b); f.Tag {
+		b = f.Consume(b)
+		switch f.Tag {
 		case extension.Malformed:
 			return k, false
 		case extension.BytesField + 1:

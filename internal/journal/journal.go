@@ -85,7 +85,8 @@ const repeatWarning = time.Minute
 
 // warn logs a message, unless it repeats the previous one within [repeatWarning].
 func (j *Journal) warn(message string, args ...any) {
-	if last := j.lastReport.Swap(&message); last == nil || *last != message {
+	last := j.lastReport.Swap(&message)
+	if last == nil || *last != message {
 		j.log.Warn(message, args...)
 	}
 }

@@ -57,7 +57,8 @@ const (
 // SetFault reports a fault of this member that the replica cannot detect itself, such as a full disk. NoFault reports that the fault
 // has ended.
 func (r *Replica) SetFault(f Fault) {
-	if Fault(r.fault.Swap(uint32(f))) != f {
+	previous := Fault(r.fault.Swap(uint32(f)))
+	if previous != f {
 		r.inbox.put(Input{Kind: InputFault, ID: uint64(f)})
 	}
 }

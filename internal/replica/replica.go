@@ -165,7 +165,8 @@ func New(cfg Config) (*Replica, error) {
 // cannot continue, for example after a failed log write. When Run returns, all goroutines of the
 // replica have ended and all calls have returned. Run may be called once.
 func (r *Replica) Run(ctx context.Context) error {
-	if r.running.started.Swap(true) {
+	wasStarted := r.running.started.Swap(true)
+	if wasStarted {
 		return errors.New("replica: Run was called twice")
 	}
 	stop := context.AfterFunc(ctx, func() { r.running.cancel(nil) })

@@ -100,7 +100,8 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 		return err
 	}
 	in := &incomingSnapshot{body: body, size: announced.Size}
-	if !r.receiving.CompareAndSwap(nil, in) {
+	claimed := r.receiving.CompareAndSwap(nil, in)
+	if !claimed {
 		return errors.New("replica: another snapshot is being received")
 	}
 	defer r.receiving.Store(nil)

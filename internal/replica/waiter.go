@@ -54,7 +54,8 @@ func (w *waiter) respond(value any, err error) {
 	if w.failed {
 		w.value = err
 	}
-	if w.state.CompareAndSwap(waiting, answered) {
+	callerWaits := w.state.CompareAndSwap(waiting, answered)
+	if callerWaits {
 		w.wake <- struct{}{}
 	} else {
 		w.free()
@@ -75,7 +76,8 @@ func (w *waiter) waitTimed(ctx context.Context) (any, *Timing, error) {
 		select {
 		case <-w.wake:
 		case <-done:
-			if w.state.CompareAndSwap(waiting, abandoned) {
+			gaveUp := w.state.CompareAndSwap(waiting, abandoned)
+			if gaveUp {
 				return nil, nil, fmt.Errorf("%w: %w", ErrTimeout, context.Cause(ctx))
 			}
 			<-w.wake

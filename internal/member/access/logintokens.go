@@ -76,7 +76,8 @@ func (a *Access) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, err
 // renewToken extends a login token to its full TTL, unless another call is already renewing this
 // token. A failed renewal is only logged, because the token is still valid.
 func (a *Access) renewToken(ctx context.Context, id kv.TokenID) {
-	if _, busy := a.renewingTokens.LoadOrStore(id, true); busy {
+	_, busy := a.renewingTokens.LoadOrStore(id, true)
+	if busy {
 		return
 	}
 	defer a.renewingTokens.Delete(id)

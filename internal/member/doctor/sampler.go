@@ -105,7 +105,8 @@ func (s *Sampler) sample() (uses []kv.KeyUse) {
 	active := s.active.Load()
 	for active == nil {
 		own := &sample{done: make(chan struct{}), uses: map[kv.KeyUse]usage{}}
-		if s.active.CompareAndSwap(nil, own) {
+		started := s.active.CompareAndSwap(nil, own)
+		if started {
 			time.AfterFunc(sampleTime, func() {
 				s.active.Store(nil)
 				close(own.done)

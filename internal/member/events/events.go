@@ -80,7 +80,10 @@ func (e *Events) OnTiming(setTiming func(bool)) {
 // The optional callback "count" is a faster alternative to o.API. It receives the same events, but without their start time. It must
 // not panic.
 func (e *Events) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
-	first := count != nil && e.calls.count.CompareAndSwap(nil, &count)
+	first := false
+	if count != nil {
+		first = e.calls.count.CompareAndSwap(nil, &count)
+	}
 	if count != nil && !first { // only one function can be called in this faster way
 		o.API = count
 	}

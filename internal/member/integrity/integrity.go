@@ -146,8 +146,11 @@ func (c *checker) isDetached() bool {
 	now, _ := vfs.Identify(h.Files, dir)
 	if detached && c.logDir.Same(now) {
 		abandoned := h.WAL.AbandonDeleted(dir)
-		if abandoned && !c.damaged.Swap(true) {
-			h.Log.Error("a log file was deleted; replacing it with a snapshot of the memory", "dir", dir)
+		if abandoned {
+			wasDamaged := c.damaged.Swap(true)
+			if !wasDamaged {
+				h.Log.Error("a log file was deleted; replacing it with a snapshot of the memory", "dir", dir)
+			}
 		}
 		detached = !abandoned && h.WAL.Detached(dir)
 	}
@@ -175,7 +178,8 @@ func (c *checker) sampleFiles() {
 		_, _ = h.Snapshots.Check(filepath.Join(h.Dir, "snap"), index, io.Discard) // records the damage
 	}
 	c.checkIdentity()
-	if !c.damaged.Swap(true) {
+	wasDamaged := c.damaged.Swap(true)
+	if !wasDamaged {
 		h.Log.Error("a file was deleted or overwritten; replacing it from the memory", "dir", h.Dir)
 	}
 }

@@ -59,7 +59,8 @@ func (h *Hasher) Pending() int64 { return h.pending.Load() }
 // if too many calls are waiting.
 func (h *Hasher) withSlot(ctx context.Context, f func()) error {
 	defer h.pending.Add(-1)
-	if h.pending.Add(1) > maxPending+int64(cap(h.slots)) {
+	pending := h.pending.Add(1)
+	if pending > maxPending+int64(cap(h.slots)) {
 		return kv.ErrOverloaded
 	}
 	select {

@@ -203,7 +203,9 @@ func (h *Host) validate(ctx context.Context, s *machine.Schema, op *kv.Op) (*kv.
 // warn counts a violation of a schema that only warns and does not reject writes. It logs at most one violation per second.
 func (h *Host) warn(ctx context.Context, v *kv.Violation) {
 	h.Warnings.Add(1)
-	if now := time.Now().Unix(); h.loggedAt.Swap(now) != now {
+	now := time.Now().Unix()
+	previous := h.loggedAt.Swap(now)
+	if previous != now {
 		h.Log.Warn("a write violates a schema that only warns", "violation", v.String(), "user", trust.AuthorName(h.Caller(ctx)))
 	}
 }

@@ -34,7 +34,11 @@ type Counters struct {
 func (c *Counters) Observer() replica.Observer {
 	return replica.Observer{
 		StateChanged: func(s replica.State) {
-			if s.Leader != 0 && c.leader.Swap(s.Leader) != s.Leader {
+			if s.Leader == 0 {
+				return
+			}
+			previous := c.leader.Swap(s.Leader)
+			if previous != s.Leader {
 				c.LeaderChanges.Add(1)
 			}
 		},

@@ -96,7 +96,8 @@ func (s *Set) New(ctx context.Context, r kv.WatchRequest, h kv.WatchHandler) *Wa
 // applies entries.
 func (w *Watch) Wake() {
 	if w.wake == nil {
-		if w.state.Swap(woken) == parked {
+		previous := w.state.Swap(woken)
+		if previous == parked {
 			w.set.woken.add(w)
 		}
 		return
@@ -276,10 +277,14 @@ func (w *Watch) wait() (progress bool, err error) {
 	if w.wake == nil {
 		// If the watched keys change often, pause the watch, so that it delivers several revisions at once. Do not set w.state to
 		// parked here, because Wake would then end the pause early.
-		if w.pace.busy && w.set.woken.pause(w) {
-			return false, errParked
+		if w.pace.busy {
+			isPaused := w.set.woken.pause(w)
+			if isPaused {
+				return false, errParked
+			}
 		}
-		if w.state.CompareAndSwap(running, parked) {
+		isParked := w.state.CompareAndSwap(running, parked)
+		if isParked {
 			return false, errParked
 		}
 		return false, nil // the watch was woken while it ran, so it must look for events again

@@ -147,7 +147,8 @@ type config struct {
 
 func (m *Machine) setConfig(c *config) {
 	c.changed = make(chan struct{})
-	if old := m.config.Swap(c); old != nil {
+	old := m.config.Swap(c)
+	if old != nil {
 		close(old.changed)
 	}
 }

@@ -92,7 +92,11 @@ func (s *Store) Close() {
 func (s *Store) Freed() bool { return s.unmapped.Load() }
 
 func (s *Store) unmapIfIdle() {
-	if s.epochs.idle() && s.unmapped.CompareAndSwap(false, true) {
+	if !s.epochs.idle() {
+		return
+	}
+	isFirst := s.unmapped.CompareAndSwap(false, true)
+	if isFirst {
 		s.hash.close()
 		for _, r := range s.retired.items[s.retired.first:] {
 			if r.kind == retiredTable {

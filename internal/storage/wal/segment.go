@@ -54,7 +54,8 @@ func (s *segment) addEntries(low, high uint64) {
 
 // release decrements refs. If refs is then 0, it closes the file and returns true.
 func (s *segment) release() (last bool, err error) {
-	if s.refs.Add(-1) != 0 {
+	remaining := s.refs.Add(-1)
+	if remaining != 0 {
 		return false, nil
 	}
 	return true, s.file.Close()
