@@ -420,7 +420,8 @@ func (c *Core) roleChanged(old State) {
 // not serve reads before that. The raft library does not enforce this rule if the leader is the
 // only voter (etcd-io/raft#105).
 func (c *Core) observeTermCommit() {
-	if c.isLeader() && c.state.Commit >= c.termStart && !c.state.TermCommitted {
+	hasCommittedInTerm := c.isLeader() && c.state.Commit >= c.termStart
+	if hasCommittedInTerm && !c.state.TermCommitted {
 		c.state.TermCommitted = true
 		for _, m := range c.reads.waitingForCommit {
 			_ = c.node.Step(m)

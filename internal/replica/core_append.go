@@ -30,7 +30,8 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 // entries. Raft tries another log position anyway.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
-	if !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index {
+	acceptsLastAppend := !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index
+	if acceptsLastAppend {
 		delete(c.appends, m.GetFrom())
 	}
 }

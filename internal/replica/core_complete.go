@@ -57,7 +57,8 @@ func (c *Core) recordCompletion(m *raftpb.Message) {
 
 // updateCompletion sets State.Complete.
 func (c *Core) updateCompletion() {
-	if c.conf.complete < c.conf.index && c.isLeader() && c.isConfigurationStored() {
+	isIncomplete := c.conf.complete < c.conf.index
+	if isIncomplete && c.isLeader() && c.isConfigurationStored() {
 		c.conf.complete = c.conf.index
 	}
 	if c.conf.complete >= c.conf.index {

@@ -151,7 +151,8 @@ func (d *detector) checkIncomingLinks() {
 		}
 		// The member responds, but large messages are lost in at least one direction. Keep sending large health probes. Small probes
 		// could get through and hide this fault.
-		if d.hadLargeMessage() && d.responds(id) && !d.linked(d.id, id) {
+		losesLargeMessages := d.hadLargeMessage() && d.responds(id) && !d.linked(d.id, id)
+		if losesLargeMessages {
 			d.self.largeMessageAt = d.now
 		}
 	}

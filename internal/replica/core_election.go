@@ -113,7 +113,8 @@ func (c *Core) peerUp(peer uint64) {
 func (c *Core) peerDown(peer uint64) {
 	c.detector.connectionClosed(peer)
 	c.observeRaft()
-	if peer != c.state.Leader || peer == c.id || !c.conf.isVoter(c.id) {
+	followsPeer := peer == c.state.Leader && peer != c.id
+	if !followsPeer || !c.conf.isVoter(c.id) {
 		return
 	}
 	c.state.Campaign = "the connection to the previous leader was closed"

@@ -106,7 +106,8 @@ func checkGroup(g encodedGroup, maxCommandBytes int) error {
 	rest := g.data
 	for i := range g.count {
 		size, n := binary.Uvarint(rest)
-		if n <= 0 || size > uint64(len(rest)-n) || size > uint64(maxCommandBytes) {
+		isTruncated := n <= 0 || size > uint64(len(rest)-n)
+		if isTruncated || size > uint64(maxCommandBytes) {
 			return fmt.Errorf("%w: forwarded command %d of %d is truncated or too large", errInvalidMessage, i+1, g.count)
 		}
 		rest = rest[uint64(n)+size:]

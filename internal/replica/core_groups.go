@@ -198,7 +198,8 @@ func (c *Core) sendGroup(g *Group) {
 func (c *Core) checkForwardedGroups() {
 	c.failOldUnsentGroups()
 	q := &c.queue
-	if q.sent == 0 || c.now < q.resendAt || !c.mayForward() {
+	isOverdue := q.sent != 0 && c.now >= q.resendAt
+	if !isOverdue || !c.mayForward() {
 		return
 	}
 	q.resendAt = c.now + 2*int64(c.options.HeartbeatInterval)

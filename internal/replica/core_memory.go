@@ -82,7 +82,8 @@ func (c *Core) setMemory(m Memory) {
 // snapshot.
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
-	if leader == raft.None || leader == c.id || c.peer(leader).memory.size == 0 {
+	leaderAnnouncesSize := leader != raft.None && leader != c.id && c.peer(leader).memory.size != 0
+	if !leaderAnnouncesSize {
 		return
 	}
 	c.memory.peakSize = max(c.memory.peakSize, size)
@@ -296,7 +297,8 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 func (c *Core) offerWhilePaused(m *raftpb.Message) {
 	// Install the snapshot only when no work is pending. The installation (skipTo) may restart raft from its storage, and would lose
 	// any state that is not stored yet.
-	if len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady() {
+	hasPendingWork := len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady()
+	if hasPendingWork {
 		return
 	}
 	c.snapshots.offered = nil

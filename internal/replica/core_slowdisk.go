@@ -44,7 +44,8 @@ func (d *diskComparison) start(w *pendingWrite) {
 
 // ackReceived records how long a follower took to acknowledge the log write that d is currently timing.
 func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
-	if d.writeSeq == 0 || m.GetReject() || m.GetIndex() < d.lastIndex {
+	acksTimedWrite := d.writeSeq != 0 && !m.GetReject() && m.GetIndex() >= d.lastIndex
+	if !acksTimedWrite {
 		return
 	}
 	if d.acks == nil {

@@ -57,7 +57,11 @@ func (c *Core) beginSnapshotIfDue() bool {
 // log was, or will be, replaced by a newer snapshot from the leader.
 func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	c.snapshots.taking = false
-	if s.Index == 0 || s.Index <= c.storage.snapshot.Index || c.writes.installsSnapshot(s.Index) {
+	if s.Index == 0 { // no snapshot was taken
+		return
+	}
+	isSuperseded := s.Index <= c.storage.snapshot.Index || c.writes.installsSnapshot(s.Index)
+	if isSuperseded {
 		return
 	}
 	c.storage.snapshot = s
@@ -103,8 +107,9 @@ func (c *Core) neededEntries() (indexes []uint64) {
 		return indexes
 	}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		isActiveFollower := id != c.id && c.detector.responds(id) && !c.detector.isPaused(id)
 		switch {
-		case id == c.id || !c.detector.responds(id) || c.detector.isPaused(id):
+		case !isActiveFollower:
 		case pr.State == tracker.StateReplicate:
 			indexes = append(indexes, pr.Match+1)
 		default: // Match is outdated until the follower has acknowledged a snapshot

@@ -41,7 +41,8 @@ type pendingWrite struct {
 // and snapshot in the message must be durable before the responses in it are sent.
 func (c *Core) storageAppend(m *raftpb.Message) {
 	old := c.writes.hardState
-	if m.Term != nil || m.Vote != nil || m.Commit != nil {
+	hasHardState := m.Term != nil || m.Vote != nil || m.Commit != nil
+	if hasHardState {
 		c.writes.hardState = HardState{Term: m.GetTerm(), Vote: m.GetVote(), Commit: m.GetCommit()}
 	}
 	w := pendingWrite{started: c.now, entries: m.GetEntries(), responses: m.GetResponses()}

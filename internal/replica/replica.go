@@ -252,7 +252,9 @@ func (r *Replica) ProposeAsLeader(ctx context.Context, term uint64, cmd []byte) 
 	if len(cmd) > r.cfg.Options.MaxCommandBytes {
 		return nil, ErrTooLarge
 	}
-	if s := r.state.Load(); term == 0 || s.Role != Leader || s.Term != term {
+	s := r.state.Load()
+	leadsInTerm := term != 0 && s.Role == Leader && s.Term == term
+	if !leadsInTerm {
 		return nil, ErrNotLeader
 	}
 	if err := ctx.Err(); err != nil {

@@ -243,7 +243,9 @@ func (m *Mem) Flip(name string, off int64, mask byte) error {
 	b[0] ^= mask
 	n.write(b[:], off)
 	for i := range n.undo {
-		if u := &n.undo[i]; u.old != nil && off >= u.off && off < u.off+u.n {
+		u := &n.undo[i]
+		containsByte := u.old != nil && off >= u.off && off < u.off+u.n
+		if containsByte {
 			u.old[off-u.off] ^= mask
 		}
 	}

@@ -319,7 +319,8 @@ func (m *Mem) allocate(n *inode, pages int64) bool {
 	if n.unlinked {
 		return true
 	}
-	if m.Capacity > 0 && pages > 0 && (m.allocatedPages+pages)*pageSize > m.Capacity {
+	exceedsCapacity := m.Capacity > 0 && pages > 0 && (m.allocatedPages+pages)*pageSize > m.Capacity
+	if exceedsCapacity {
 		return false
 	}
 	m.allocatedPages += pages
