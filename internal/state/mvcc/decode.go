@@ -116,8 +116,8 @@ func (d *decoder) decodeEntry(shared uint64, first bool) {
 	}
 	d.job.totals.keys++
 	d.job.keys = append(d.job.keys, r)
-	keyCount := s.hash.keys.Add(1)
-	if keyCount > d.loader.keyBound {
+	decodedKeys := s.hash.keys.Add(1)
+	if decodedKeys > d.loader.keyBound {
 		d.fail("the stream has more keys than the %d in its header", d.loader.keyBound)
 		return
 	}
