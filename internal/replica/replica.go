@@ -165,7 +165,8 @@ func New(cfg Config) (*Replica, error) {
 // cannot continue, for example after a failed log write. When Run returns, all goroutines of the
 // replica have ended and all calls have returned. Run may be called once.
 func (r *Replica) Run(ctx context.Context) error {
-	if r.running.started.Swap(true) {
+	wasStarted := r.running.started.Swap(true)
+	if wasStarted {
 		return errors.New("replica: Run was called twice")
 	}
 	stop := context.AfterFunc(ctx, func() { r.running.cancel(nil) })
@@ -251,7 +252,9 @@ func (r *Replica) ProposeAsLeader(ctx context.Context, term uint64, cmd []byte) 
 	if len(cmd) > r.cfg.Options.MaxCommandBytes {
 		return nil, ErrTooLarge
 	}
-	if s := r.state.Load(); term == 0 || s.Role != Leader || s.Term != term {
+	s := r.state.Load()
+	leadsInTerm := term != 0 && s.Role == Leader && s.Term == term
+	if !leadsInTerm {
 		return nil, ErrNotLeader
 	}
 	if err := ctx.Err(); err != nil {
