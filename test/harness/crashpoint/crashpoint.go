@@ -78,13 +78,18 @@ var all = flag.Bool("crashpoints.all", false, "inject every fault at every call 
 // Each first runs test without a fault, and records the file system calls that are made inside [Disk.Interrupt]. It fails if
 // there are fewer than minCalls. It then runs test again for each combination of a recorded call and a fault. Each run has a
 // new disk and uses virtual time. The first failure ends the test.
+//
+// The operation must make the same calls in each run: Each fails if it cannot inject a fault.
 func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
-	each(t, minCalls, test, true)
+	if missed := each(t, minCalls, test, true); missed > 0 {
+		t.Fatalf("%d faults were never injected", missed)
+	}
 }
 
 // EachOnce is like [Each], but for slow tests. Unless the flag -crashpoints.all is set, it injects only one fault at each file
-// system call, and rotates through the kinds of faults.
+// system call, and rotates through the kinds of faults. It also accepts operations with background goroutines, whose calls vary:
+// up to a quarter of the faults may miss their call. It logs each of them.
 func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	each(t, minCalls, test, *all)
@@ -94,7 +99,8 @@ func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 // passes without making that call, the test is run again.
 const attemptsPerCall = 3
 
-func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bool) {
+// each returns the number of faults that it could not inject.
+func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bool) (missed int) {
 	t.Helper()
 	calls := typicalCalls(t, test)
 	if len(calls) < minCalls {
@@ -110,20 +116,30 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 		}
 		for _, fault := range faults {
 			runs++
-			for range attemptsPerCall {
-				if run(t, test, fault, at, uint64(i)).Injected() != nil {
-					reached++
-					break
-				}
+			if runUntilInjected(t, test, fault, at, uint64(i)) {
+				reached++
 			}
 		}
 	}
-	// Each run injects its fault at one chosen file system call. A run may never make that call, because goroutine scheduling varies.
-	// Tolerate this in up to a quarter of the runs.
+	// The order of goroutines can change the calls, and the index in the name of a snapshot. A recorded call may not occur again.
 	if reached < runs*3/4 {
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}
 	t.Logf("%d faults at %d calls; %d runs have not reached their call", reached, len(calls), runs-reached)
+	return runs - reached
+}
+
+func runUntilInjected(t *testing.T, test func(*testing.T, *Disk), fault Fault, at call, seed uint64) (injected bool) {
+	t.Helper()
+	var d *Disk
+	for range attemptsPerCall {
+		d = run(t, test, fault, at, seed)
+		if d.Injected() != nil {
+			return true
+		}
+	}
+	t.Logf("never injected: %v", d)
+	return false
 }
 
 // typicalCalls returns the file system calls of a typical run without faults. It runs the test five times, and picks the run with the
