@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -147,19 +148,25 @@ func TestRemovals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	matching := slices.DeleteFunc(slices.Clone(removals), func(r removal) bool { return !selected.MatchString(r.name) })
+	if len(matching) == 0 {
+		t.Fatalf("no removal matches %q", *removalPattern)
+	}
 	program := buildWithOverlay(t, files)
-	for _, r := range removals {
-		if selected.MatchString(r.name) {
-			r.search(t, program)
-		}
+	for _, r := range matching {
+		r.search(t, program)
 	}
 }
 
 func (r removal) search(t *testing.T, program string) {
+	evidence, err := os.MkdirTemp("", "concord-search-"+r.name+"-")
+	if err != nil {
+		t.Fatal(err)
+	}
 	search := exec.CommandContext(t.Context(), program, "-test.run=^TestSearch$", "-test.timeout=0",
 		fmt.Sprint("-search.start=", *start), fmt.Sprint("-search.seeds=", *seeds), fmt.Sprint("-search.time=", *timeLimit),
 		"-search.without="+omitted[r.name])
-	search.Env = append(os.Environ(), r.variable()+"=1", "TMPDIR="+t.TempDir())
+	search.Env = append(os.Environ(), r.variable()+"=1", "TMPDIR="+evidence)
 	output, err := search.CombinedOutput()
 	scenarios := strings.Count(string(output), " runs in ")
 	switch {
@@ -167,7 +174,11 @@ func (r removal) search(t *testing.T, program string) {
 		t.Errorf("%s: not found in %d scenarios", r.name, scenarios)
 	case !regexp.MustCompile(r.finding).Match(output):
 		t.Errorf("%s: another failure in scenario %d:\n%s", r.name, scenarios, output)
+		return // keep the evidence
 	default:
 		fmt.Printf("%-28s found in scenario %d\n", r.name, scenarios)
+	}
+	if err := os.RemoveAll(evidence); err != nil {
+		t.Error(err)
 	}
 }
