@@ -23,6 +23,7 @@ var (
 	timeLimit = flag.Duration("search.time", 0, "start no scenario after this time; 0 means no limit")
 	repeat    = flag.Bool("search.repeat", false, "run only the first seed, until it fails")
 	without   = flag.String("search.without", "", "names of faults that no scenario uses, with commas")
+	reach     = flag.Bool("search.reach", false, "fail if the run does not qualify for the check of its reach")
 	threads   = flag.Int("search.threads", 1, "number of threads that run goroutines")
 	failures  = flag.Int("search.failures", 1, "end after this number of failed scenarios")
 )
@@ -129,6 +130,8 @@ func TestSearch(t *testing.T) {
 		if err := checkReach(counts); err != nil {
 			t.Error(err)
 		}
+	case *reach:
+		t.Errorf("the reach was not checked: it needs %d seeds with all faults; %d scenarios have run", campaignScenarios, scenarios)
 	case usesAllFaults:
 		t.Logf("the reach of the search is checked only in a run of at least %d scenarios", campaignScenarios)
 	}

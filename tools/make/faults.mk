@@ -21,9 +21,10 @@ sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, fr
 
 SEARCH = go test ./test/search -run '^TestSearch$$' -count=1 -v -timeout 0 -search.seeds=$(SEEDS) -search.time=$(TIME) -search.without='$(WITHOUT)'
 TIME ?= 1h
+REACH ?= false
 search: START = 0
 search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME (1h), from seed START (a new one), except the faults in WITHOUT
-	$(SEARCH) -search.start=$(START)
+	$(SEARCH) -search.start=$(START) -search.reach=$(REACH)
 
 search-repeat: ## repeat the scenario SEED of 'make search' until it fails, at most SEEDS (1000) times or for TIME (1h)
 	$(SEARCH) -search.start=$(SEED) -search.repeat
