@@ -295,6 +295,10 @@ func (o observedTransport) Send(to uint64, ch replica.Channel, payload []byte) b
 		return o.Transport.Send(to, ch, payload)
 	}
 	o.raft.sent(p.machine.name, p.applied.Load(), m)
+	transfersAtStop := m.GetType() == raftpb.MsgTimeoutNow && p.ctx.Err() != nil
+	if transfersAtStop {
+		o.raft.report.count(transferAtStop)
+	}
 	isAppend := m.GetType() == raftpb.MsgApp
 	if isAppend && p.leaderTerm.Swap(m.GetTerm()) != m.GetTerm() {
 		p.machine.notify(wonElection, 0)

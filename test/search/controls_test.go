@@ -312,9 +312,10 @@ func TestEvidenceIsInTheProduct(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, m := range append(slices.Clone(mechanisms), mechanism{"end of a quarantine", quarantineEnded}, mechanism{"loss", lostWrites}) {
+	others := []mechanism{{"end of a quarantine", quarantineEnded}, {"loss", lostWrites}, {spaceFreed, diskLimiter}}
+	for _, m := range slices.Concat(mechanisms, others) {
 		if !strings.Contains(product.String(), m.evidence) {
-			t.Errorf("no member logs %q any more; change the evidence for %q in reach.go", m.evidence, m.name)
+			t.Errorf("the product no longer contains %q; change the evidence for %q in reach.go", m.evidence, m.name)
 		}
 	}
 }

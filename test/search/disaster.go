@@ -332,12 +332,17 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 		a.report.count("the history of the minority has prevailed")
 		return nil // the target has won the election, so the writes of the others are the lost ones
 	}
+	a.checkLostWrite(p, key)
+	return nil
+}
+
+// checkLostWrite checks that p does not return the value "lost" for key.
+func (a *action) checkLostWrite(p *process, key string) {
 	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 	defer cancel()
 	if k, err := p.node.Load().Get(ctx, key, pick(a.rng, kv.Eventual, kv.Eventual, kv.Strong)); err == nil && string(k.Value) == "lost" {
-		a.report.fail("%s still serves writes that the other members have lost, after %v", a.target.name, detectionLimit)
+		a.report.fail("%s still serves writes that the other members have lost, after %v", p.machine.name, detectionLimit)
 	}
-	return nil
 }
 
 // refusesReads reports whether the member on m runs, and refuses reads because it is quarantined.

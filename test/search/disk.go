@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
 // processDisk wraps the disk of a machine for one member process. It signals an event before each modification of the disk, so
@@ -18,6 +20,7 @@ import (
 type processDisk struct {
 	*vfs.Mem
 	process *process
+	report  *report
 }
 
 func (d processDisk) change(do func() error) error {
@@ -63,7 +66,21 @@ func (d processDisk) Exchange(a, b string) error {
 }
 
 func (d processDisk) Remove(name string) error {
-	return d.change(func() error { return d.Mem.Remove(name) })
+	err := d.change(func() error { return d.Mem.Remove(name) })
+	removedSnapshot := err == nil && path.Ext(name) == ".snap"
+	if removedSnapshot && d.process.sawFullDisk.Load() && isDiskLimiter() {
+		d.report.count(spaceFreed)
+	}
+	return err
+}
+
+// isDiskLimiter reports whether the caller runs in the loop that frees disk space, which logs no success.
+func isDiskLimiter() bool { return bytes.Contains(debug.Stack(), []byte(diskLimiter)) }
+
+// hasIncompleteWrite reports whether an intact log ends with a part of a write.
+func hasIncompleteWrite(disk *vfs.Mem) bool {
+	log, err := wal.Verify(disk, path.Join(dataDir, "wal"))
+	return err == nil && log.Torn
 }
 
 func (d processDisk) SyncDir(dir string) error {
@@ -71,6 +88,8 @@ func (d processDisk) SyncDir(dir string) error {
 	p := d.process
 	if err == nil && path.Base(dir) == "snap" && p.node.Load() != nil {
 		names, _ := d.ReadDir(dir)
+		names = slices.DeleteFunc(names, func(name string) bool { return snapshotIndex(name) == 0 })
+		p.snapshotsAtSync.Store(int64(len(names)))
 		if slices.ContainsFunc(names, func(name string) bool { return snapshotIndex(name) > p.applied.Load() }) {
 			p.machine.notify(receivedSnapshot, 0)
 		}

@@ -60,6 +60,16 @@ const (
 	tokenExpired    = "an expired token was rejected"
 )
 
+// These mechanisms have no text in the log. The search sees them on the disk or on the network.
+const (
+	transferAtStop  = "mechanism: transfer at a stop"
+	incompleteWrite = "mechanism: start after an incomplete write"
+	spaceFreed      = "mechanism: freeing of disk space"
+)
+
+// diskLimiter is the name of the loop in which a member frees disk space.
+const diskLimiter = "limitDiskUse"
+
 // states lists rare situations that must each occur at least once in a long series of scenarios. If one never occurs, a
 // simulated client or a fault has stopped working without an error.
 var states = []string{
@@ -69,6 +79,7 @@ var states = []string{
 	"fault at a " + string(lateChange), "fault at a " + string(newTerm), toleranceTested, journalRead, backupRebuilt, tokenExpired, historiesMet,
 	"successful leave", "successful remove", "successful demote", "successful move-leader", "successful change-voters",
 	"successful raise-level", "successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
+	transferAtStop, spaceFreed, // incompleteWrite is too rare to be required
 }
 
 // checkReach checks the coverage of a series of scenarios. Each expected mechanism, such as an election, and each expected state must

@@ -150,7 +150,7 @@ func runRounds(c *cluster, formation round, rounds []round) error {
 			return err
 		}
 	}
-	return errors.Join(c.checkBounds(), await(expiryLimit, c.checkExpired))
+	return errors.Join(c.checkBounds(), await(expiryLimit, c.checkExpired), c.checkCleanup())
 }
 
 func (c *cluster) surviveDisaster(r rebuild) (*workload, error) {

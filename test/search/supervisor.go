@@ -50,6 +50,8 @@ type process struct {
 	leaderTerm         atomic.Uint64 // the last term in which the member has led
 	differs            atomic.Bool   // the member has skipped a command, and has loaded no snapshot since then
 	restores           atomic.Int64  // the number of snapshots that the member has loaded
+	snapshotsAtSync    atomic.Int64  // the number of snapshot files when the member last stored one
+	followsPowerLoss   bool          // read only
 }
 
 func (p *process) id() kv.MemberID {
@@ -89,6 +91,7 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 	p := &process{machine: m, ended: make(chan struct{})}
 	p.ctx, p.stop = context.WithCancel(context.Background())
 	p.sawFullDisk.Store(m.fillers > 0)
+	p.followsPowerLoss = m.process != nil && m.process.lostPower.Load()
 	m.process = p
 	return p, c.net.Listen(m.addr)
 }
@@ -97,11 +100,16 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 // crashed the member, and false if the member has ended by itself.
 func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted bool, err error) {
 	m, env := p.machine, c.environment(p)
+	torn := p.followsPowerLoss && hasIncompleteWrite(m.disk)
 	node, err := member.Open(testhooks.NewContext(p.ctx, env), c.config(p, listener))
 	awaitServer, awaitBackups := func() {}, func() {}
 	if err == nil {
 		p.hooks = env.Member
 		p.node.Store(node)
+		keptData := p.id() == m.state().id
+		if torn && keptData {
+			c.report.count(incompleteWrite)
+		}
 		awaitServer = c.serve(p, node)
 		awaitBackups = c.scheduleBackups(p, node)
 		m.update(func(s *machineState) {
@@ -146,7 +154,7 @@ func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted boo
 
 func (c *cluster) environment(p *process) *testhooks.Environment {
 	return &testhooks.Environment{
-		Files: processDisk{Mem: p.machine.disk, process: p},
+		Files: processDisk{Mem: p.machine.disk, process: p, report: c.report},
 		Dial:  func(ctx context.Context, addr string) (net.Conn, error) { return c.net.Dial(ctx, p.machine.addr, addr) },
 		Now: func() int64 {
 			pause := time.Duration(p.pausedUntil.Load()) - time.Since(c.start)
@@ -176,7 +184,8 @@ func (c *cluster) config(p *process, listener net.Listener) member.Config {
 		Dir: dataDir, Name: m.name, Peers: peers, PeerAddr: m.addr, PeerListener: listener,
 		Logger: slog.New(observedLog{Handler: c.log.With("member", m.name).Handler(), process: p, report: c.report, raft: c.raft}),
 		Zone:   c.zoneOf(m), MemoryLimit: memoryLimit, CompileSchema: schema.Compile,
-		Heal: true, ServeConflict: true, Rejoin: m.state().rejoin,
+		Limits: kv.Limits{KeyBytes: maxKeyBytes},
+		Heal:   true, ServeConflict: true, Rejoin: m.state().rejoin,
 		InitialLevel: c.level, History: c.level >= state.HistoryLevel, SnapshotBytes: c.snapshotBytes,
 		Hooks: member.Hooks{
 			Heap: m.heap.Load, // all members share the real heap

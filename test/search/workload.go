@@ -243,6 +243,20 @@ func (c *client) newValue() string {
 	return fmt.Sprintf("%s%d%s", valuePrefix, c.values.Add(1), strings.Repeat(".", padding))
 }
 
+// maxKeyBytes is the highest limit for keys that a member accepts.
+const maxKeyBytes = 64 << 10
+
+// newKey returns an unused key. A few keys are very long, up to exactly the limit.
+func (c *client) newKey() []byte {
+	name := fmt.Sprint("created/", c.values.Add(1))
+	padding := pick(c.rng, 0, 0, 0, 0, 0, 0, 0, 900)
+	if c.rng.IntN(200) == 0 {
+		room := maxKeyBytes - len(name)
+		padding = pick(c.rng, c.rng.IntN(room), room)
+	}
+	return []byte(name + strings.Repeat("k", padding))
+}
+
 // useKey reads or writes a random key, and records the operation for the linearizability check.
 func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -276,7 +290,7 @@ func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 func (c *client) updateOrCreate(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	key := fmt.Appendf(nil, "created/%d%s", c.values.Add(1), strings.Repeat("k", pick(c.rng, 0, 0, 0, 0, 0, 0, 0, 900)))
+	key := c.newKey()
 	_, err := conn.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: key, Value: []byte(c.newValue()), IgnoreLease: true}}})
 	if errors.Is(err, kv.ErrKeyNotFound) {
 		_, err = kv.Put(ctx, conn, key, "created", kv.WithTTL(30*time.Second))
