@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -58,9 +57,10 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 		c.detector.appendReceived(m.GetFrom())
 		if currentTerm {
 			c.election.timerStart = c.runTime()
-			// Do not respond to entries that contradict committed ones. The leader would answer a rejection with the same message,
-			// without end. It would count an acknowledgement as a copy of its own entries.
-			if !c.checkCommitted(m) {
+			c.checkCommitted(m)
+			// After a contradiction, respond to no further MsgApp. The leader would answer a rejection with the same message, without
+			// end. Raft answers even an empty MsgApp with its commit index, which the leader would count as a copy of its own entries.
+			if c.state.LostIndex != 0 {
 				return nil
 			}
 		}
@@ -199,11 +199,9 @@ func checkReadContext(m *raftpb.Message, limit uint64) error {
 
 // checkCommitted sets State.LostIndex if the leader sends entries that differ from those that this member has committed. Raft assumes
 // that this cannot happen, but it can if another voter was started from an old copy of its disk.
-// The result is false if the entries differ.
-func (c *Core) checkCommitted(m *raftpb.Message) (matches bool) {
-	matches = true
+func (c *Core) checkCommitted(m *raftpb.Message) {
 	check := func(index, term uint64) {
-		if !matches || index > c.state.Applied {
+		if c.state.LostIndex != 0 || index > c.state.Applied {
 			return
 		}
 		storageMayChange := len(c.writes.pending) > 0 && index > c.election.replayTo
@@ -211,15 +209,13 @@ func (c *Core) checkCommitted(m *raftpb.Message) (matches bool) {
 			return
 		}
 		if c.contradictsLog(LogPosition{Index: index, Term: term}) {
-			c.state.LostIndex = cmp.Or(c.state.LostIndex, index)
-			matches = false
+			c.state.LostIndex = index
 		}
 	}
 	check(m.GetIndex(), m.GetLogTerm())
 	for _, e := range m.GetEntries() {
 		check(e.GetIndex(), e.GetTerm())
 	}
-	return matches
 }
 
 // contradictsLog reports whether this member's log has an entry at p.Index whose term differs from p.Term. If that entry was compacted,

@@ -40,12 +40,14 @@ func TestNoResponseToEntriesThatContradictCommittedOnes(t *testing.T) {
 		defer finishWrites(t, c)
 		return c.node.HasReady()
 	}
-	for range 2 {
-		if !responds(LogPosition{Index: snapshot.Index, Term: snapshot.Term}) {
-			t.Error("the member ignores a leader with the same log")
-		}
-		if responds(LogPosition{Index: snapshot.Index, Term: term}) {
-			t.Error("the member responds to a leader with another committed entry")
-		}
+	common := LogPosition{Index: snapshot.Index, Term: snapshot.Term}
+	if !responds(common) {
+		t.Error("the member ignores a leader with the same log")
+	}
+	if responds(LogPosition{Index: snapshot.Index, Term: term}) {
+		t.Error("the member responds to a leader with another committed entry")
+	}
+	if responds(common) {
+		t.Error("the member acknowledges the next probe of that leader, which has no entries")
 	}
 }
