@@ -241,6 +241,12 @@ func TestFailureDuringTheStopIsReported(t *testing.T) {
 func TestNoSecondClusterBesideACopyThatHasLeft(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
+	t.Run("ordinary start", func(t *testing.T) { testCopyThatHasLeft(t) })
+	t.Run("rejoin", func(t *testing.T) { testCopyThatHasLeft(t, embedded.Set("rejoin", "true")) })
+}
+
+func testCopyThatHasLeft(t *testing.T, atRestart ...embedded.Option) {
+	t.Parallel()
 	all := newThree(t, embedded.Set("leave-on-stop", "true"))
 	last, left, fresh := all[0], all[1], all[2]
 	last.opts = append(last.opts, embedded.Set("bootstrap-expect", "1"))
@@ -252,6 +258,7 @@ func TestNoSecondClusterBesideACopyThatHasLeft(t *testing.T) {
 	if r, err := embedded.PreviewRecovery(t.Context(), left.opts...); err != nil || !r.Left {
 		t.Errorf("preview: %+v, %v", r, err)
 	}
+	left.opts = append(left.opts, atRestart...)
 	left.start()
 	left.awaitReason("waiting for a member of the existing cluster")
 	fresh.start()

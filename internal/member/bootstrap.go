@@ -20,19 +20,28 @@ import (
 // bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it exists
 // already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
-	// A rejoining member skips the bootstrap protocol and joins directly. So does a member that never votes or has discarded its data,
-	// if it has a list of peers. Without that list, it runs the protocol, but only to find the cluster; see newBootstrapper. None of
-	// these members may form a new cluster.
+	// A rejoining member joins directly. So does a member that never votes or has discarded its data, if it has a list of peers.
+	// Without that list, it runs the bootstrap protocol, but only to find the cluster. None of these members may form a new cluster.
 	rejoins := n.cfg.Rejoin || len(id.RejoinAt) > 0
 	onlyJoins := n.cfg.NeverVote || id.JoinOnly
 	joinsListedPeers := onlyJoins && n.cfg.Peers != nil
-	if rejoins || joinsListedPeers {
+	joinsDirectly := rejoins || joinsListedPeers
+	// A former member of a named cluster always answers bootstrap queries. Otherwise, a new process could form an empty cluster while
+	// the old one is stopped, and this member would join the empty one.
+	wasInNamedCluster := id.JoinOnly && n.cfg.Cluster.Name != ""
+	if joinsDirectly && !wasInNamedCluster {
 		return n.join(ctx, id)
 	}
 	store := &bootstrapStore{node: n, file: id}
 	b, err := n.newBootstrapper(store, func(r bootstrap.Record) bootstrap.Record { return r }, h)
 	if err != nil {
 		return id, err
+	}
+	if joinsDirectly {
+		if n.cfg.OnWaiting != nil {
+			n.cfg.OnWaiting("waiting for a member of the existing cluster")
+		}
+		return n.join(ctx, id)
 	}
 	cluster, err := b.Run(ctx)
 	var exists *bootstrap.ClusterExistsError
