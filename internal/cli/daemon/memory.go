@@ -28,9 +28,10 @@ const (
 )
 
 // TuneRuntime configures the Go runtime for a process that runs a member. GOGC and
-// GODEBUG=memprofilerate=N in the environment take precedence. It must be called before other
-// goroutines start.
+// GODEBUG=memprofilerate=N in the environment take precedence. It can execute the program again,
+// so call it before the program starts goroutines, reads input or writes output.
 func TuneRuntime() {
+	increaseTimerSlack()
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}

@@ -1,0 +1,6 @@
+//go:build !linux
+
+package daemon
+
+// increaseTimerSlack does nothing, because only Linux has a timer slack.
+func increaseTimerSlack() {}
