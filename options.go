@@ -86,10 +86,10 @@ func Timing(heartbeat, election time.Duration) Option {
 	return func(c *config) { c.Heartbeat, c.ElectionTimeout = heartbeat, election }
 }
 
-// AutoCompaction sets how this member compacts old revisions while it is the leader. It overrides the
-// retention settings of the cluster ([Settings]). Use the same value on all members. With this
-// option, the size of old revisions is not limited, and compaction also deletes revisions that a slow
-// watch still needs.
+// AutoCompaction sets how this member compacts old revisions while it is the leader. Use the same value on all members.
+//
+// The option overrides the cluster's retention settings ([Settings]), with two side effects. The total size of old revisions is no
+// longer limited. And compaction no longer waits for slow watches.
 func AutoCompaction(how Compaction) Option {
 	return func(c *config) { c.Compaction = (*member.Compaction)(&how) }
 }
@@ -223,10 +223,10 @@ func PeerTLS(server *tls.Config, client func() *tls.Config) Option {
 // Members with different tokens do not form a cluster together. The default is empty.
 func ClusterToken(token string) Option { return func(c *config) { c.Token = token } }
 
-// OperatorManaged disables autopilot for a member that uses [Peers]: as in etcd, an operator adds,
-// promotes and removes members. The member does not join a cluster that was formed without it, and
-// stops after its removal. It connects to the addresses in the cluster's member list, not to those
-// in [Peers].
+// OperatorManaged disables autopilot for a member that uses [Peers]. As in etcd, an operator then adds, promotes and removes members.
+//
+// The member never adds itself to an existing cluster, and stops when it is removed. It connects to the addresses in the cluster's
+// member list, not to those in [Peers].
 func OperatorManaged() Option { return func(c *config) { c.OperatorManaged = true } }
 
 // JoinExisting starts a member that an operator has added with [Admin].AddMember, like etcd's
@@ -298,7 +298,7 @@ type DNSConfig struct {
 	Addr string
 	// Domains contains the domains for which the server responds; default concord.
 	Domains []string
-	// Allow contains the networks of the clients; default: loopback and private networks.
+	// Allow lists the networks from which clients may send DNS queries; default: loopback and private networks.
 	Allow []netip.Prefix
 	// Rate is the maximum number of UDP responses per second to one client network. 0 means the default, and
 	// a negative number means no limit.

@@ -12,15 +12,14 @@ type Settings struct {
 	// Retention is how long old revisions are retained, for reads at old revisions
 	// and for watches that resume. Default: 10 minutes.
 	Retention time.Duration
-	// HistoryBytes limits the total size of the retained old revisions; default 256 MiB. The limit is never lower than the size of the
-	// current data.
+	// HistoryBytes limits the total size of the retained old revisions; default 256 MiB. If the current data is larger than
+	// HistoryBytes, its size is the limit instead.
 	HistoryBytes int64
 	// Autopilot allows the leader to manage members: it promotes learners and
 	// replaces dead members. Default: on. It has no effect with [OperatorManaged].
 	Autopilot bool
-	// Voters is the odd number of voters that autopilot maintains. With the default, 0, it depends on how many members formed the
-	// cluster: 3 voters for up to 4 members, otherwise 5. From feature level 3 on, the default can exceed 5: 7 voters for 7 or 8
-	// members, and so on.
+	// Voters is the number of voters that autopilot maintains; it must be odd. The default, 0, derives it from the cluster's initial
+	// size: 3 for up to 4 members, 5 for 5 or 6, 7 for 7 or 8, and so on. Below feature level 3, the default is at most 5.
 	Voters int
 	// DeadAfter is how long a member must be unreachable before autopilot may replace it. The
 	// value must be in whole milliseconds and at least 1s. 0 means the default, 5 minutes.

@@ -2,10 +2,10 @@ package concord
 
 import "github.com/concord-kv/concord/internal/member"
 
-// ErrMajorityLost is an error of [Node.Stop]. It means that other members still run, but have no majority without the stopped member.
-// No data is lost, and the cluster continues when enough voters start again. Keep the data directory, and pause a deployment.
+// ErrMajorityLost means that the members still running after [Node.Stop] have no majority. No data is lost. The cluster continues when
+// enough voters restart. Keep the data directory, and pause any deployment in progress.
 //
-// Stop also returns it if a learner has taken the vote, but the cluster has not confirmed in time that this change is stored.
+// Stop also returns this error if a learner was promoted to replace this voter, but the cluster did not confirm the change in time.
 var ErrMajorityLost = member.ErrMajorityLost
 
 // Stop is like [Node.Close], but also reports what the stop means for the cluster. It returns [ErrMajorityLost] if the running members

@@ -25,8 +25,8 @@ const (
 	retryOnConcord
 	// alwaysRetry is for idempotent writes.
 	alwaysRetry
-	// harmless is the retry policy for idempotent writes that do no harm if they take effect late. It is like alwaysRetry, but always
-	// returns the error of the last attempt. It does not tell the caller that an earlier attempt may have succeeded.
+	// harmless is the retry policy for idempotent writes that may safely take effect late. It retries like alwaysRetry. But if all
+	// attempts fail, the caller gets just the last error, with no warning that an earlier attempt may have succeeded.
 	harmless
 	// readOnly is the retry policy for requests that change nothing. They are always retried, and their error messages do not say whether a
 	// change was made.
@@ -141,8 +141,8 @@ func (c *Client) waitForRate(ctx context.Context, err error, pause *retry.Backof
 	return pause.Wait(ctx)
 }
 
-// paced calls f. If a rate limit rejects the request of f, and ctx comes from [retry.Paced], paced pauses and calls f again. It is for
-// requests that select their endpoint themselves, and therefore cannot use the retry loop in the function [call].
+// paced calls f, and retries after a pause if a rate limit rejects the request. It retries only if ctx was created by [retry.Paced].
+// Use it instead of the function [call] for requests that choose their own endpoint.
 func (c *Client) paced(ctx context.Context, f func(context.Context) error) error {
 	_, err := retry.InTurn(ctx, func(ctx context.Context) (none struct{}, err error) {
 		ctx, cancel := c.withTimeout(ctx)
@@ -253,8 +253,8 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	if again != retryOnConcord {
 		return again != neverRetry
 	}
-	// A write is safe to retry only with a Concord server, because etcd ignores request IDs. If an outage has interrupted the client's
-	// first call, the client does not know yet whether the server is Concord or etcd. It therefore waits until an endpoint responds.
+	// Find out whether the server is Concord or etcd, and wait for a response if necessary. A retry of a write is safe only with
+	// Concord, because etcd ignores request IDs. The server type is still unknown if an outage has interrupted the client's first call.
 	pause := c.newBackoff()
 	for {
 		kind, err := c.findServerKind(ctx)

@@ -132,10 +132,10 @@ func anonymousClusterID(ctx context.Context, conn grpc.ClientConnInterface) (id 
 	return kv.ClusterID(response.GetHeader().GetClusterId()), err == nil
 }
 
-// checkHTTP makes t verify the server's cluster ID after it opens each HTTP connection.
+// checkHTTP makes t verify the server's cluster ID for each new HTTP connection.
 //
-// The check uses a separate gRPC connection. If another server takes over the address in between, the check tests the wrong server.
-// This is harmless: the HTTP connection has ended with the old server, so no request can use it.
+// The check opens a separate gRPC connection to the same address. This is safe even if the server is replaced just before the check.
+// The HTTP connection is then already broken, so no request can use it.
 func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 	checked := func(dial dialFunc) dialFunc {
 		return func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -20,8 +20,8 @@ const (
 	// streamPeriod is how often the client replaces its [combinedStream], the gRPC stream that carries many calls. The replacement is
 	// necessary because proxies can close streams that stay open for a long time.
 	streamPeriod = 5 * time.Second
-	// The client starts to send its calls together on one gRPC stream, a [combinedStream], only after it has made minCallsForStream
-	// calls within one streamPeriod.
+	// minCallsForStream is the number of calls per streamPeriod at which the client switches from unary calls to one shared gRPC
+	// stream; see [combinedStream].
 	minCallsForStream = 16
 	// A range request that can return more than maxCombinedKeys keys is sent as a unary call.
 	maxCombinedKeys = 16
@@ -129,8 +129,8 @@ func (c *connection) currentStream() *combinedStream {
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// Avoid the mutex while no shared stream exists. Calls are counted per streamPeriod, and only two of them have work to do below.
-	// The first one starts the timer. The one that reaches minCallsForStream opens the stream.
+	// Fast path: without a shared stream, most calls do not need the mutex. In each streamPeriod, only two calls do. Call number 1
+	// starts the period's timer, and call number minCallsForStream opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}

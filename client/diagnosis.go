@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Diagnose returns the problems of the cluster. It needs the right [kv.ReadTelemetry], but no quorum. Diagnose prefers the endpoint whose
-// member can reach the most other members, because that member must collect diagnostic data from the others.
+// Diagnose returns the problems of the cluster. It requires the [kv.ReadTelemetry] right, and works without a quorum. One member
+// collects the data from all others, so Diagnose prefers the member that can reach the most peers.
 func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagnosis, error) {
 	query := url.Values{"keys": {strconv.FormatBool(r.Keys)}, "files": {strconv.FormatBool(r.Files)}}
 	if r.Since > 0 {

@@ -70,9 +70,8 @@ type endpoint struct {
 	conn   atomic.Pointer[connection]
 }
 
-// The sizes of the HTTP/2 flow-control windows, in bytes. Without fixed sizes, gRPC estimates the
-// bandwidth with pings, which double the number of packets per call. connWindow is the largest size
-// that this estimation can choose.
+// These are the HTTP/2 flow-control window sizes, in bytes. Fixed sizes turn off gRPC's automatic window sizing, whose pings double the
+// number of packets per call. connWindow equals the maximum of the automatic sizing.
 const (
 	streamWindow = 4 << 20
 	connWindow   = 16 << 20
@@ -199,9 +198,8 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, c
 
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
-// notSent returns the error for a call that was not sent because there was no connection to e, and stores it in e.notSentReason. err
-// is the error from gRPC. If the last dial or TLS handshake has failed, notSent reports that failure instead, because it is more
-// specific.
+// notSent builds the error for a call that was not sent because the endpoint e has no connection. It also saves the result in
+// e.notSentReason. If a dial or TLS error is known, the result reports that cause instead of gRPC's vaguer err.
 func (e *endpoint) notSent(err error) error {
 	why := strings.TrimPrefix(err.Error(), connectionLost)
 	reason := classify(err)

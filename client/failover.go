@@ -30,8 +30,8 @@ func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	}
 }
 
-// leave is called after a call has failed at the given endpoint. It makes the next endpoint in the list the current endpoint, unless
-// another call has already changed the current endpoint.
+// leave switches the client from the failed endpoint to the next one in the list. It does not switch if a concurrent call has already
+// done so.
 func (c *Client) leave(failed *endpoint) {
 	c.refresh()
 	all := c.endpoints()
@@ -80,9 +80,8 @@ func (c *Client) patience(ctx context.Context) time.Duration {
 
 var errAbandoned = errors.New("another endpoint works")
 
-// attempt sends a request to the endpoint e. Unlike callEndpoint, it keeps a hung or partitioned member from using up the call's whole
-// timeout. If e does not work but another endpoint does, the client switches to that endpoint. attempt then cancels the request, if it
-// is unsent or safe to repeat.
+// attempt sends a request to the endpoint e, with failover if e hangs. If no response arrives in time, the client switches to a working
+// endpoint, if there is one. After a switch, the request to e is canceled if it is unsent or safe to repeat.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
 	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // calls that share a stream are too frequent for a timer each
 		return callEndpoint(ctx, e, f)

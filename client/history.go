@@ -52,8 +52,8 @@ func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage
 // onlyEndpoint is a context key. [Client.EachJournal] uses it to send a request to one specific endpoint.
 type onlyEndpoint struct{ client *Client }
 
-// EachJournal yields one context per known endpoint. Pass it to a method of [kv.History] to query only that endpoint. Use this to find
-// history records that only some members have.
+// EachJournal helps to find history records that only some members have. It yields one context per known endpoint. A [kv.History]
+// method that is called with such a context queries only that endpoint.
 func (c *Client) EachJournal(ctx context.Context) iter.Seq[context.Context] {
 	return func(yield func(context.Context) bool) {
 		c.LearnedEndpoints(ctx) // waits for the first search

@@ -194,8 +194,8 @@ func (c *Client) CanJWT(ctx context.Context, jwt string, p kv.Permission) (JWTRe
 
 // BrowserLogin logs a person in at an OpenID Connect issuer, and returns the token. issuer can be empty if the cluster has only one.
 //
-// The callback receives a URL and an OAuth state. It must open the URL in a browser, wait for the redirect to redirectURI, and return
-// that redirect's query string. The right redirect has the same state in its query parameter "state".
+// The callback must open the given address in a browser. It must then wait for a request to redirectURI whose query parameter "state"
+// equals the given state. It returns the query string of that request.
 func (c *Client) BrowserLogin(
 	ctx context.Context, issuer, redirectURI string, visit func(address, state string) (query string, err error),
 ) (ExternalLogin, error) {

@@ -51,7 +51,8 @@ func (j *jwtLogin) read(ctx context.Context) (string, error) {
 	}
 }
 
-// readOnce reads the JWT from its source. It reuses a response of GitHub for a second, so that retries do not flood GitHub.
+// readOnce reads the JWT from its source. A JWT or error from GitHub Actions is cached for one second, so that retries do not flood
+// GitHub.
 func (j *jwtLogin) readOnce() (any, error) {
 	if j.kind != "github" || time.Since(j.readAt) > time.Second {
 		j.jwt, j.err = j.source(j.ctx)

@@ -71,10 +71,9 @@ func (f *memberFinder) observe(cluster uint64) {
 	f.wake()
 }
 
-// observeHTTP is called after each HTTP response. It starts the discovery of the other members, unless that has already started. It
-// does nothing if f is nil.
+// observeHTTP starts the discovery of the cluster's members after the first HTTP response. f may be nil.
 //
-// HTTP responses contain no cluster ID, so only [memberFinder.observe] can detect a replaced cluster.
+// Unlike [memberFinder.observe], it cannot notice that a different cluster now answers, because HTTP responses contain no cluster ID.
 func (f *memberFinder) observeHTTP() {
 	if f != nil && f.cluster.Load() == 0 && !f.started.Load() {
 		f.wake()
@@ -184,9 +183,9 @@ func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	return slices.Contains(toAddrs(m.ClientURLs), e.target)
 }
 
-// setOrigin checks that the endpoint e leads directly to the member that sent the member list. If so, it saves e in f.origin and
-// returns true. The remote address must be one of that member's client addresses. Any other address indicates a proxy or NAT, which the
-// client must not bypass.
+// setOrigin reports whether the endpoint e is a direct connection to a member, and if so, saves e in f.origin. A connection is direct
+// if its remote address is one that the responding member advertises. Otherwise there is a proxy or NAT in between, which the client
+// must not bypass.
 func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Addr, list *pb.MemberListResponse) bool {
 	tcp, ok := remote.(*net.TCPAddr)
 	self := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == list.Header.MemberId })
@@ -242,9 +241,9 @@ func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) b
 	return false
 }
 
-// configs returns the client configurations to try for a newly discovered member. Members can share one TLS certificate that does not
-// list their IP addresses. With TLS, a second configuration therefore verifies the certificate against the host name of a known
-// endpoint (f.origin).
+// configs returns the client configurations to try for a newly discovered member. The first is the normal one. With TLS, a second one
+// expects the host name of a known endpoint (f.origin) in the member's certificate. This is needed if the members share one certificate
+// that lacks their IP addresses.
 func (f *memberFinder) configs(scheme string) []*Config {
 	own := &f.client.cfg
 	if scheme != "https" {

@@ -11,8 +11,10 @@ import (
 // rejects the retry of a request whose result it no longer has.
 const resultWindow = 64
 
-// requestIDs generates request IDs, which consist of a client ID and a sequence number. To detect retries, the store remembers a window
-// of resultWindow numbers per client ID. If a pending request would drop out of this window, new requests get another client ID.
+// requestIDs generates request IDs. Each consists of a client ID and a sequence number.
+//
+// The store detects retries only for the last resultWindow sequence numbers of a client ID. An unfinished request must stay within this
+// range. If necessary, new requests therefore switch to another client ID.
 type requestIDs struct {
 	random func() [16]byte
 

@@ -152,15 +152,15 @@ func (s *session) login(ctx context.Context, e *endpoint, old *map[string]string
 	return nil
 }
 
-// loginFailure returns a temporary error for a call that has not been sent, because its login has failed.
+// loginFailure converts the error of a failed login to a temporary error. The result also says that the actual request was never sent.
 func (e *endpoint) loginFailure(err error) error {
 	failure := unavailable(nothingDone+"cannot log in at "+e.address+": "+wire.ForRead(err).Error(), errNotSent, classify(err))
 	e.notSentReason.Store(failure)
 	return failure
 }
 
-// replaceToken gets a new token from [Config.LoadToken] after a call has failed. The argument old contains the token of that call. If
-// another call has already replaced this token, nothing is loaded. The result is true if the session now has a different token.
+// replaceToken gets a new token from [Config.LoadToken], unless a concurrent call has already done so. Pass the gRPC metadata with the
+// token that has failed. The result is true if the session now has a different token.
 func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool {
 	select {
 	case s.loginLock <- struct{}{}:

@@ -13,10 +13,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// stateWatch implements a watch that first yields the existing keys; see [FilteredWatch.Initial].
+// stateWatch implements a watch that first yields the existing keys; see [FilteredWatch.Initial]. It keeps values in memory only if
+// [kv.WatchRequest.PrevKV] is set.
 //
-// It is built on [keymirror.Run], which calls it for two purposes: to read and watch the matching keys, and to pass each change to the
-// caller. stateWatch keeps values in memory only if [kv.WatchRequest.PrevKV] is set.
+// [keymirror.Run] drives the watch. It uses stateWatch both as the source of the keys and as the receiver of their changes.
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
@@ -130,8 +130,8 @@ func (s *stateWatch) record(ev *kv.Event) {
 	}
 }
 
-// Listed is called after all initial keys were read. It need not tell the application. The watch starts next, and its first, empty
-// batch already signals the end of the initial keys.
+// Listed is called after all existing keys were read, and does nothing. The application learns of this from the empty batch with which
+// the following watch begins.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
 // findUnmatched corrects false delete events in b. When the watch rereads its keys, a key that no longer matches the filter looks

@@ -198,9 +198,10 @@ type Latencies = wire.Latencies
 //   - Count uint64
 type LatencyBucket = wire.Bucket
 
-// ClusterStatus returns the health, the lag and the load of all members. The member that receives the request
-// waits at most one second for the others, and needs no majority. If that member reports that the cluster does not
-// serve requests, the client prefers the report of an endpoint that has a majority.
+// ClusterStatus returns the health, the lag and the load of all members. It works without a majority. One member collects the data, and
+// waits at most one second for the others.
+//
+// If that member reports the cluster as unavailable, the client tries to ask a member that can reach a majority.
 func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	status, err := send(ctx, c, &wire.GetStatus, wire.None{})
 	if err == nil && !status.Health.Serving && len(c.endpoints()) > 1 {

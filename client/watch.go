@@ -149,8 +149,8 @@ func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 	if retry.WaitsForRate(ctx, err) {
 		return true
 	}
-	// After a cluster outage, or after their token was suspended, all watches of a caller reconnect at once, and can exceed the caller's
-	// rate limit. A watch that was already running therefore retries instead of ending.
+	// A watch that was already running retries if it is rate-limited. This is expected after a cluster outage or a token suspension,
+	// because all watches of a client then reconnect at once.
 	return f.opened && errors.Is(err, kv.ErrRateLimited)
 }
 
@@ -230,7 +230,7 @@ func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	})
 }
 
-// start sends the request that creates the watch on a new stream, and repeats an unanswered progress request.
+// start creates the watch on a new gRPC stream. If a progress request is still unanswered, start sends that request again.
 func (f *watch) start(stream pb.Watch_WatchClient) error {
 	create := &pb.WatchCreateRequest{
 		Key: f.req.Key, RangeEnd: f.req.End, StartRevision: int64(f.next), PrevKv: f.req.PrevKV, Fragment: true,
@@ -263,8 +263,8 @@ func progressRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: new(pb.WatchProgressRequest)}}
 }
 
-// wholeStream is the watch ID of a response that applies to all watches of a gRPC stream. Concord adds no header fields of its own to
-// such a response. The client therefore cannot use it to tell Concord from etcd.
+// wholeStream is the watch ID in a response that is meant for all watches of a gRPC stream. Such a response lacks Concord's extra
+// header fields, so do not use it to detect whether the server is Concord or etcd.
 const wholeStream = -1
 
 // receive handles one response of the stream. It yields one batch for each revision with events.

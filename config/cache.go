@@ -107,7 +107,7 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	})
 }
 
-// update reads the keys once and updates the binding. If update returns an error, the binding ends.
+// update reads the configuration keys once, and updates the value in b. If it returns an error, b receives no further updates.
 func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker, b *Binding[T]) error {
 	starting, limited := f.last == nil && f.saved.IsZero(), ctx
 	if starting {
@@ -132,8 +132,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		return nil
 	}
 	gone := len(view.Keys) == 0 && !f.source.single
-	// If no key exists under the prefix at startup, use the cached values. Otherwise the defaults would apply, and would overwrite the
-	// cache file.
+	// If the store has no keys under the prefix at startup, use the cache file. Otherwise the application would start with its default
+	// values, and the good values in the cache file would be overwritten.
 	if starting && gone && f.fallback(ctx, b, f.source.goneError()) == nil {
 		f.last = view
 		return nil

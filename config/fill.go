@@ -81,8 +81,8 @@ func (f *filler) value(v reflect.Value, name string) bool {
 	return false
 }
 
-// fillPointer fills a configuration field of pointer type, without modifying the old *p. The callback fills a copy of *p, and reports
-// whether it found a key for it. Only in that case is p set to the copy.
+// fillPointer loads a configuration field of pointer type. The callback fills a copy of *p, so the old *p is never modified. If the
+// callback reports that it has found a value, p is set to point to the copy.
 func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	target := copyTarget(p)
 	found := fill(target.Elem())
@@ -165,8 +165,9 @@ func (f *filler) elements(v reflect.Value, path string, names []string) (found b
 	return found
 }
 
-// elementName returns the part of a key name that identifies a map element of type t. For example, take the map "m/" and the key
-// "m/a/b". If t can consist of several keys, as a struct can, the result is "m/a". Otherwise it is "m/a/b".
+// elementName returns the path of the map element to which a store key belongs. t is the map's element type. For example, a map is
+// stored under "m/", and the key is "m/a/b". For a map of structs, the result is "m/a", and b is a field. For a map of strings, it is
+// "m/a/b".
 func (f *filler) elementName(t reflect.Type, path, name string) string {
 	first, _, _ := strings.Cut(name[len(path):], "/")
 	_, ownKey := f.keys[path+first]

@@ -13,9 +13,9 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// decodeJSON decodes a JSON value for [Update]. It fails if target cannot represent a JSON list exactly. Update rewrites a changed list
-// completely, and would thus store the inexact data. Objects need no such check, because Update keeps their unchanged fields as they
-// are.
+// decodeJSON decodes a JSON value for [Update]. It fails if decoding loses data inside a list, for example by rounding a number. Update
+// writes a changed list back as a whole, which would make the loss permanent. Objects are safe, because Update writes back only their
+// changed fields.
 func decodeJSON(key string, data []byte, target any) error {
 	v, data := reflect.ValueOf(target).Elem(), withoutMark(data)
 	err := json.Unmarshal(data, target)
@@ -68,8 +68,8 @@ func checkExact(v reflect.Value, data []byte) error {
 	return checkDecoded(v, exact)
 }
 
-// checkDecoded returns an error if JSON decoding has lost data in v: list elements that do not fit into an array, or the precision of a
-// number. The second argument is the same JSON, decoded without loss by using [json.Number].
+// checkDecoded returns an error if data was lost when JSON was decoded into v. This happens if a list is too long for a Go array, or if
+// a number is rounded. The second argument is a lossless decoding of the same JSON, with [json.Number].
 func checkDecoded(v reflect.Value, exact any) error {
 	inInterface := false
 	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {

@@ -95,8 +95,8 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 		if outage == nil {
 			outage = b.source.probe(limited)
 		} else if b.source.isCurrent(limited, seen) {
-			// The local copy of the keys equals the store again, so the outage is over. A successful read alone would not prove this,
-			// because the watch can resume later than reads do.
+			// The outage is over, because the local copy of the keys is up to date again. A successful read would not be enough: the
+			// watch that updates the copy may still be disconnected.
 			outage = nil
 		}
 		cancel()

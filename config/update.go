@@ -112,11 +112,10 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 	return out
 }
 
-// storedName returns the spelling of a name in the stored JSON object (the first argument), for example "port" for "Port". Like package
-// json, it ignores case. Of several matches, it returns the last in sort order.
+// storedName returns how the stored JSON object "fields" spells a field name, for example "port" for "Port". Like package json, it
+// ignores case. Of several matches, the last in sort order wins.
 //
-// A Go struct can have both the fields "Port" and "PORT". These must not match each other, so the second argument provides the struct's
-// own field names.
+// It never returns the name of a different field of the Go struct, such as "PORT". The map "old" provides the struct's field names.
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter

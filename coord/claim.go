@@ -93,7 +93,7 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 				return j, 0, err
 			}
 			conflicts++
-			// Skip some jobs, so that the workers do not all try the same job next.
+			// Workers are competing for the same jobs. Skip a random number of jobs, so that they do not all try the same job next.
 			i += random.N(min(conflicts, claimPage/4))
 		}
 		switch {
@@ -110,9 +110,9 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 	}
 }
 
-// unclaimed finds the jobs that no worker has claimed. It compares two range results that start at the same job: the job keys, and the
-// keys of the workers' claims. It returns the free jobs, and the key at which to continue reading ("" at the end). All returned keys
-// lack their prefix.
+// unclaimed returns the jobs that no worker has claimed. The arguments are one page of job keys and one page of claim keys, both
+// starting at the same job. The result "next" is where the next page starts, or "" after the last page. Both results are keys without
+// the queue's prefix.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
 	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed := map[string]bool{}

@@ -16,9 +16,8 @@ type Counter struct {
 	store kv.KV
 	key   []byte
 
-	// last caches the counter's key and value, so that Add needs only one request if no
-	// other client has changed the counter. Add holds mu during its requests, so that concurrent
-	// calls in this process do not conflict.
+	// mu serializes the calls of Add in this process, so that their transactions do not conflict. The field "last" caches the stored
+	// counter. While the cache is current, Add needs only one request.
 	mu   sync.Mutex
 	last kv.KeyValue
 }

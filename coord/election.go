@@ -185,8 +185,8 @@ func (e *Election) oldest(ctx context.Context) (Leader, kv.Revision, error) {
 	}
 }
 
-// confirmInterval is the time without a change after which [Election.Observe] reads the leader again. Only this read detects an outage
-// through a network client, whose watch waits for another member without returning an error.
+// confirmInterval is how often [Election.Observe] reads the leader again while nothing changes. The purpose of this read is to detect
+// outages. The watch of a network client does not report them, but silently waits for another member.
 const confirmInterval = 5 * time.Second
 
 // oldestInTime is like oldest, but waits at most for confirmInterval. A network client would otherwise repeat the read silently until
@@ -206,7 +206,8 @@ func (e *Election) waitChange(ctx context.Context, leader Leader, at kv.Revision
 		w.End = kv.Prefix(w.Key)
 		w.NoDelete = true
 	}
-	// A deadline would be sent to the server, which could then end the watch with an error just before this timer fires.
+	// Use a timer instead of a context deadline. A deadline would be sent to the server, which could then end the watch with an error
+	// just before the local timeout.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.AfterFunc(confirmInterval, cancel)

@@ -20,8 +20,8 @@ var (
 
 const retryPause = 100 * time.Millisecond
 
-// backoff returns the pauses between attempts. The pauses stay short, so that a client that has lost its lock finds out soon after the
-// cluster has elected a new Raft leader.
+// backoff returns the policy for pauses between retries. A client can lose its lock while the cluster has no leader. The pauses are
+// short, so that the client notices this soon after the cluster recovers.
 func backoff() retry.Backoff { return retry.Backoff{Max: 2 * retryPause} }
 
 // cleanupTimeout limits the release of a lock after the caller's context has ended.

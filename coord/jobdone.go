@@ -49,11 +49,9 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	return err
 }
 
-// checkEnded finds out who has deleted the job. It returns nil if this worker did, but lost the response. It returns [ErrLost] if
-// another worker did.
+// checkEnded finds out who has deleted the job. It returns nil if this worker did but lost the response, and [ErrLost] otherwise.
 //
-// A worker deletes a job and its lock on that job in one transaction. So if the job still existed after this worker's lock was deleted,
-// another worker has deleted the job.
+// A worker deletes its job and its lock in one transaction. So a job that outlived this worker's lock was deleted by someone else.
 func (j *Job) checkEnded(ctx context.Context) error {
 	s := j.queue.store
 	claim := &j.lock.place
@@ -78,8 +76,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// The store cannot tell whether the job was deleted together with this worker's claim. For example, that revision may be compacted.
-	// Check the worker's lease instead: if it still exists, no other worker has received the job.
+	// It is unknown whether this worker or another one has deleted the job, for example because the revision is compacted. Check this
+	// worker's lease instead. If the lease still exists, no other worker has received the job.
 	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

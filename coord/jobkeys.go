@@ -25,8 +25,9 @@ func isOneLineOfText(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
-// OnlyAddedJobs makes a [Queue] accept only job keys in the format of [Queue.Add]. Other keys are skipped with a warning. By default,
-// every key NAME/jobs/X is a job, unless X contains a slash or the key belongs to a lock.
+// OnlyAddedJobs makes a [Queue] skip, with a warning, keys that are not in the format that [Queue.Add] writes.
+//
+// Without this option, any key QUEUE/jobs/X counts as a job. The only exceptions are lock keys, and keys with a slash in X.
 func OnlyAddedJobs() Option { return func(o *options) { o.onlyAdded = true } }
 
 // isJob reports whether k, a key with the prefix NAME/jobs/, is a job of this queue. Not every such key is a job, because another

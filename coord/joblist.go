@@ -130,8 +130,8 @@ func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue,
 	return nil
 }
 
-// describe returns the state of the job with the key k. The job is waiting, unless a key in the map "claims" marks it as running or
-// delayed.
+// describe returns the details of the job that is stored in k. If claims[entry] exists, the job is running or delayed. Otherwise, the
+// job is waiting.
 func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
 	j := newJobInfo(entry, k, JobWaiting)
 	// Count how often a worker has taken the job without reporting a result. Taking the job increments the version of its key.
@@ -162,8 +162,8 @@ func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.K
 	return j
 }
 
-// addFailures reads the last recorded failure of each job, and fills in the fields Reason and Failed. A different Reason that is
-// already set describes a newer failure, and is not overwritten.
+// addFailures sets the fields Reason and Failed of each job from the job's last stored failure. If a job already has a different
+// Reason, that Reason is newer and is kept.
 func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 	var keys [][]byte
 	var failed []*JobInfo
@@ -236,8 +236,7 @@ func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, 
 	return nil
 }
 
-// pages yields, page by page, the keys that start with the queue's name followed by kind, where kind is a constant such as
-// [queuekey.Claims].
+// pages reads one kind of the queue's keys, such as [queuekey.Claims], with pagination. These keys have the prefix l.queue.name + kind.
 func (l *jobLister) pages(ctx context.Context, kind string) iter.Seq2[[]kv.KeyValue, error] {
 	return func(yield func([]kv.KeyValue, error) bool) {
 		r := pager.Prefix(l.queue.name + kind)
@@ -288,8 +287,8 @@ func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	var t kv.Txn
 	switch j.State {
 	case JobDelayed:
-		// A claim key without a lease is what delays the job, so delete that key. If the key has a lease, keep it: the delay has ended,
-		// and a worker has claimed the job.
+		// A delayed job is blocked by a lock key that has no lease. Delete this key to end the delay. Keep the key if it has a lease,
+		// because a worker has then already taken the job.
 		claim := []byte(q.name + queuekey.Claims + j.entry)
 		t.Compare = []kv.Compare{{Key: claim, Target: kv.CompareCreate, Relation: kv.NotEqual}, {Key: claim, Target: kv.CompareLease}}
 		t.Success = []kv.Op{{Kind: kv.OpDelete, Key: claim}}
@@ -322,7 +321,8 @@ func (q *Queue) deleteDead(entry string) kv.Txn {
 	}
 }
 
-// changeFailed executes t on a delayed job or a dead letter. It returns [ErrNotFailed] if the condition of t is false.
+// changeFailed runs the transaction t, which modifies a failed job (a delayed job or a dead letter). It returns [ErrNotFailed] if the
+// comparisons of t do not hold.
 func (q *Queue) changeFailed(ctx context.Context, t kv.Txn) error {
 	res, err := q.store.Txn(ctx, t)
 	if err == nil && !res.Succeeded {

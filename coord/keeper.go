@@ -17,8 +17,8 @@ var suspendedTime = suspend.Total
 // while the machine is suspended. That is necessary because the TTL in the store keeps running too.
 func leaseNow() time.Time { return time.Now().Add(suspendedTime()) }
 
-// resumeCheck is the maximum duration of a keeper's timer. Go's timers stop while the machine is suspended. After the machine resumes,
-// the keeper therefore needs up to this time to notice that a lease is past its deadline.
+// resumeCheck is the longest time between two checks of the lease deadlines. One long timer would not work, because Go's timers stop
+// while the machine is suspended. After the machine resumes, an expired lease is noticed within resumeCheck.
 const resumeCheck = 250 * time.Millisecond
 
 // keepers contains, for each store, the keeper that renews its leases. The variable is global
@@ -68,8 +68,8 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 // after the chosen lease turns out to be revoked.
 const maxTried = 16
 
-// borrow finds an existing lease with this TTL for a new lock to share, or returns nil. A lock's key depends on its lease ID, and the
-// callback keyOf computes this key. borrow reserves the key until [Lease.free] is called.
+// borrow returns an existing lease with this TTL that a new lock can share, or nil. keyOf must compute the new lock's key from a lease
+// ID. No other lock can use that key until [Lease.free] is called.
 func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) *Lease {
 	t.mu.Lock()
 	k := t.byStore[s]
@@ -104,9 +104,11 @@ func (l *Lease) acceptsLock(ttl time.Duration) bool {
 	return l.ctx.Err() == nil && leaseNow().Before(l.deadline)
 }
 
-// CloseIdleLeases revokes the unused leases that this process keeps in s in order to reuse them for later locks and jobs. Call it
-// before a program exits if its access token may have only a limited number of leases. The unused leases would otherwise count towards
-// this limit until they expire. It takes at most two seconds, and also works if ctx has ended.
+// CloseIdleLeases revokes the unused leases that this process keeps for future locks and jobs in s. It takes at most two seconds, and
+// also works if ctx has ended.
+//
+// Call it before exiting if your access token has a limit on leases. Otherwise, the unused leases count towards that limit until they
+// expire.
 func CloseIdleLeases(ctx context.Context, s kv.Leaser) {
 	if !reflect.ValueOf(s).Comparable() {
 		return

@@ -8,12 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// failureTTL is the TTL of the key that stores the reason of a job's last failure. The key needs a TTL, because workers of older
-// versions do not delete it with the job. The time of the failure is not stored, but computed from the remaining TTL.
+// failureTTL is the TTL of the key that stores why a job last failed. Workers of older Concord versions never delete this key, so it
+// must expire. The remaining TTL is also used to compute when the job failed.
 const failureTTL = 7 * 24 * time.Hour
 
-// crashReason is shown as a job's failure reason if the worker reported no result. Such a failure leaves no stored reason. It is
-// detected from the version of the job's key, which increases with each attempt.
+// crashReason is the failure reason shown for a job whose worker has stored no result. The only trace of such an attempt is the
+// increased version of the job's key.
 const crashReason = "a worker has crashed, or could not store the result"
 
 // failureKey returns the key that stores why the last attempt of a job has failed. It returns nil if the job has never been put back
@@ -25,9 +25,8 @@ func (q *Queue) failureKey(entry string) []byte {
 	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
 }
 
-// keepFailure returns a put that saves the job's failure reason when the job moves to a new key. It returns nil if there is nothing to
-// save. The parameter "next" is the last part of the new key. If no reason is given, for example because the worker was stopped, the
-// previous reason is carried over.
+// keepFailure returns a put that stores why the job has failed, or nil if there is nothing to store. Call it when the job moves to a
+// new key, whose last part is the parameter "next". If reason == "", the put stores the reason of the job's previous failure.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)

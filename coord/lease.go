@@ -51,9 +51,8 @@ type Lease struct {
 	expires     time.Time
 	deadline    time.Time // when l.ctx is canceled
 	nextRenewal time.Time
-	// keys contains the lock keys that use the lease. The map value is normally nil. If a lock was
-	// released but its key must still be deleted, the value is the store that contains the key; see
-	// [Lease.free].
+	// keys has an entry for the key of each lock that uses this lease. The entry is normally nil. For a released lock whose key still
+	// exists, the entry is the store from which to delete the key; see [Lease.free].
 	keys map[string]kv.KV
 	// retired is true if this shared lease accepts no new locks; see [Lease.free].
 	retired bool
@@ -85,8 +84,10 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start creates the lease in the store and starts renewing it. If the lease is for a lock, keyOf returns the lock's key; otherwise
-// keyOf is nil. start marks that key as in use; see [Lease.reserve].
+// start creates the lease in the store and starts renewing it.
+//
+// If the lease is for a lock, keyOf must compute the lock's key from the lease ID. That key is then reserved, so that no other lock
+// uses it; see [Lease.reserve]. For other leases, pass nil.
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {

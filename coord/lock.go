@@ -99,8 +99,8 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
 	case kv.CallerOf(ctx) != nil || !reflect.ValueOf(s).Comparable():
-		// This lock needs its own lease. A lease cannot be shared if ctx carries a user identity, because users have different
-		// permissions. It also cannot be shared if s is not comparable, because the store is the map key for shared leases.
+		// Locks normally share a lease, but this lock needs its own. Either ctx identifies a user, whose permissions may differ from
+		// those of other users. Or the store s cannot be a Go map key, which the lookup of shared leases requires.
 		l.ownsLease = true
 		l.lease, err = NewLease(ctx, s, o.ttl)
 	default:
@@ -227,7 +227,8 @@ func (l *Lock) Held() kv.Compare {
 // released when its lease expires.
 func (l *Lock) Release(ctx context.Context) error {
 	l.releaseOnce.Do(func() {
-		// The context ends before the key is deleted, because the next client can acquire the lock immediately afterwards.
+		// Cancel the lock's context first, to tell the holder to stop its work. As soon as the key is deleted, another client can
+		// acquire the lock.
 		l.cancel(ErrReleased)
 		l.detach()
 		if l.guardTimer != nil && l.guardTimer.Stop() {
@@ -253,8 +254,8 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 		return nil
 	}
 	err := l.deleteKey(ctx)
-	// The lock key can remain: the deletion may fail, or a put with an unknown outcome may be applied after it. The key would block the
-	// lock as long as other locks keep the shared lease alive. So let each lease renewal retry the deletion.
+	// If the lock key may still exist, retry its deletion at each lease renewal. The key would not expire while other locks share its
+	// lease. Even after a successful deletion, a delayed put can create the key again.
 	keyMayRemain := err != nil || l.createUnknown
 	if keyMayRemain {
 		l.lease.free(ctx, l.place.key, l.place.store)
@@ -284,17 +285,16 @@ func (l *Lock) deleteKey(ctx context.Context) error {
 	})
 }
 
-// deleteIf returns a transaction that deletes the lock key own.Key if the comparison is true. The comparison keeps it from releasing a
-// newer lock with the same key. For example, another worker may have claimed the same job. Or this process may have locked again before
-// a duplicate of the request arrives.
+// deleteIf returns a transaction that deletes a lock's key if the given comparison is true. The comparison must prove that the key
+// still belongs to this lock. By the time the request arrives, a newer lock of this or another process may use the same key.
 func deleteIf(own kv.Compare) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{own}, Success: []kv.Op{{Kind: kv.OpDelete, Key: own.Key}}}
 }
 
 // attachedTo returns a transaction condition that is true if the key is attached to the lease.
 //
-// Locks share leases, so a later lock could create the same key with the same lease, and would also meet the condition. The caller must
-// therefore keep the key reserved; see [Lease.free].
+// The condition cannot tell apart two locks that use the same key and lease. So while it is in use, do not let another lock reuse the
+// key; see [Lease.free].
 func attachedTo(key []byte, lease kv.LeaseID) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareLease, Number: int64(lease)}
 }

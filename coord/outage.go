@@ -8,10 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries after an outage of the store or the
-// loss of the lease.
-//
-// An out-of-space error is final if the first attempt returns it. In later attempts, it causes another retry.
+// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries if the store is unavailable or the
+// client's lease is lost. An out-of-space error does not start the retries, but does not end them either.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
 	keepsWaiting := o.keepWaiting && !o.try && o.lease == nil

@@ -26,8 +26,8 @@ type place struct {
 	created kv.Revision
 }
 
-// before builds a request that reads the lock's wait queue, newest key first. It selects the keys that were created at or before the
-// given revision. Its limit is p.limit plus the last argument.
+// before returns a request for the keys of the clients that joined the lock's queue up to the given revision. The request reads the
+// newest keys first, and at most (p.limit + more) of them.
 func (p *place) before(last kv.Revision, more int) *kv.Range {
 	prefix := []byte(p.name + "/")
 	r := &kv.Range{
@@ -83,8 +83,8 @@ func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revisio
 	return p.list(ctx, p.before(p.created, 1))
 }
 
-// list reads the lock's wait queue, and returns the keys of the clients that this client must wait for. If this client is already in
-// the queue, its own key must be the first result of the request r.
+// list reads the lock's wait queue with the request r. It returns the keys of the clients that block this client. If this client is
+// queued, r must return this client's key first; otherwise list fails with errDeleted.
 func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	for {
 		res, err := p.store.Range(ctx, *r)

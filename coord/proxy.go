@@ -45,8 +45,8 @@ func (p Proxy) Acquire(ctx context.Context, name string, opts ...Option) (Holder
 	return p.acquire(ctx, name, r.encode(new(process)))
 }
 
-// Campaign is like [Proxy.Acquire], but for an election. If a candidate with the proxy's lease already exists, that candidate keeps its
-// old value.
+// Campaign is like [Proxy.Acquire], but joins an election as a candidate with the given value. A repeated call with the same lease does
+// not change the candidate's value.
 func (p Proxy) Campaign(ctx context.Context, name, value string) (Holder, error) {
 	if err := cmp.Or(new(options).check(name), checkElectionValue(value)); err != nil {
 		return Holder{}, err

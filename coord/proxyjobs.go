@@ -9,9 +9,10 @@ import (
 
 // Claim takes a job from the named queue. It returns nil if none is available within p.Wait.
 //
-// Each lease gets only one job per queue. Repeated calls return the same job, or [ErrLost] after that job was finished or given back.
+// The lease p.Lease can claim only one job per queue. Repeated calls return the same job, or [ErrLost] after that job was finished or
+// given back.
 //
-// The job's lock does not track the lease: it has no [Lock.Lease], and its context does not end when the lease expires.
+// The returned job does not notice if p.Lease expires: the context of its lock stays active, and the lock has no [Lock.Lease].
 func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, error) {
 	q := NewQueue(p.Store, name, opts...)
 	j, err := p.resume(ctx, q)

@@ -47,8 +47,8 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter counts the jobs of queues. It must receive the keys in ascending order, because it relies on this sequence within a queue:
-// first the keys that assign jobs to workers, then the jobs from old to new, then the keys of idle workers.
+// jobCounter counts the jobs in work queues, from the queues' keys. It must receive the keys in ascending order. Each queue's keys then
+// arrive as it expects: workers' claims on jobs, jobs from old to new, and idle workers.
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key

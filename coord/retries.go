@@ -170,11 +170,11 @@ func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFun
 // fullDelay is the minimum time before a failed job is delivered again if the store is out of space.
 const fullDelay = 5 * time.Second
 
-// endMove releases the job's lock after an attempt to move the job to another key. The parameter "moved" is the error of that attempt,
-// or nil.
+// endMove releases the job's lock after an attempt to move the job to another key. The second argument is the error of that attempt, or
+// nil.
 //
-// If the store was too full for the move, the job keeps its place in the queue and would block later jobs. endMove then delays the job,
-// so that later jobs can run and free space.
+// If the store was out of space, the job is still at its old place in the queue. endMove delays it, so that the jobs behind it can run
+// and free space.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
 	if errors.Is(moved, kv.ErrNoSpace) {
 		l := j.lock

@@ -41,7 +41,8 @@ func waitForStop(ctx context.Context, _ *concord.Node) error {
 	return nil
 }
 
-// explain gives an error about a setting the code InvalidArgument, and says how a program without flags can correct it.
+// explain adapts an error about an invalid setting for applications that embed Concord, and so lack its command-line flags. It adds the
+// code InvalidArgument and a hint on how to fix the setting. It returns other errors unchanged.
 func explain(err error) error {
 	if !clierr.IsUsage(err) {
 		return err

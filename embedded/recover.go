@@ -20,7 +20,8 @@ type Recovery struct {
 	Left bool
 	// Removed lists the other members of the old cluster.
 	Removed []kv.Member
-	// Credentials lists the tokens, users and rules that remain valid. Repeat any revocation that may be lost.
+	// Credentials lists the tokens, users and login rules that are valid after the recovery. The recovery may have lost recent
+	// revocations, so check this list and revoke such credentials again.
 	Credentials []string
 	// Damage lists the damage in the directory. The data in the damaged part is lost.
 	Damage []error

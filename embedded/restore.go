@@ -22,7 +22,8 @@ type Backup struct {
 	IdentityFile string
 	// At selects the state of scheduled backups at this time, rounded down to a second. The zero value selects the newest state.
 	At time.Time
-	// NewestAccess takes only the data from the time At. Tokens, users and roles then come from the newest state.
+	// NewestAccess restores the tokens, users and roles from the newest backup state, even if [Backup.At] selects an earlier time for
+	// the data.
 	NewestAccess bool
 	// ClusterID selects a cluster, if Location has the scheduled backups of several. 'concord backup ls' prints the IDs.
 	ClusterID string

@@ -17,10 +17,10 @@ import (
 
 func isRecord(key []byte) bool { return bytes.HasPrefix(key, []byte(applyrecord.Prefix)) }
 
-// resolveRecord prepares a metadata key of 'concord apply' for an undo. It returns other keys unchanged.
+// resolveRecord prepares the metadata of 'concord apply' in k, so that an undo can write it back. It returns other keys unchanged.
 //
-// In the metadata, the revision 0 means "the revision that wrote this metadata". That would be wrong after the undo has rewritten the
-// key. So each 0 is replaced by k.ModRevision.
+// Inside the metadata, revision 0 stands for the key's own ModRevision. Writing the key again would change that meaning. So
+// resolveRecord replaces each 0 with k.ModRevision.
 func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	if k == nil || !isRecord(k.Key) {
 		return k
@@ -34,10 +34,10 @@ func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	return &resolved
 }
 
-// updateRecords updates the ownership records of 'concord apply' after an undo has written keys at revision rev. Each key then belongs
-// to the configuration that owned it in the restored state.
+// updateRecords restores the ownership of the keys that an undo has written at revision rev. 'concord apply' records which
+// configuration owns each key. Each key gets its former owner back.
 //
-// The update is not part of the undo's transaction, because many callers may write the keys but not the records.
+// This update is separate from the undo's transaction, because many users lack the permission to write the ownership records.
 func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revision) error {
 	past := p.Request.To
 	if past == 0 {
@@ -93,8 +93,8 @@ func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[strin
 	return records, nil
 }
 
-// maxRecordReads limits how many prefixes permittedRecords reads. That method searches for the records in which 'concord apply' lists
-// its keys, and tries another prefix if access is denied. Without the limit, a caller without permissions would send many requests.
+// maxRecordReads limits how many key prefixes [Plan.permittedRecords] tries to read. After each "permission denied", that method tries
+// another prefix. Without the limit, a caller without permissions would cause many requests.
 const maxRecordReads = 32
 
 func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision) (map[string]*kv.KeyValue, error) {
@@ -111,8 +111,9 @@ func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision
 	}
 }
 
-// restoredEntries computes which keys a configuration owns after an undo; see package applyrecord. For reverted keys, it uses the past
-// ownership list (record.Old), and updates the revisions in it. For all other keys, it uses the current list (record.New).
+// restoredEntries updates the list of keys that 'concord apply' manages, after an undo has reverted some keys. A reverted key gets its
+// entry from the old list (record.Old), with updated revisions. Other keys keep their current entries (record.New). See package
+// applyrecord.
 func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries []applyrecord.Entry, changed bool) {
 	find := func(key []byte) *Change {
 		if i, ok := slices.BinarySearchFunc(written, key, func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }); ok {

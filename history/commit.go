@@ -76,8 +76,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// The undo may have failed only because it deletes keys that a schema normally requires. p.Violations finds out which of
-			// these deletions are allowed, and stores them in p.exempt. Retry with these exemptions; any other violation fails again.
+			// A schema may have rejected the deletion of a required key, although the complete undo is valid. Call p.Violations for its
+			// side effect: it exempts such deletions from validation (p.exempt). Then retry.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -125,8 +125,8 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// If the undo reverts exactly one change, record the newest revision of that change. A large change is written as several
-	// revisions; each later one has the number of the first in Author.Continues.
+	// Set author.Reverts only if all undone revisions belong to a single change. A large change spans several revisions. Its later
+	// revisions point to its first revision through Author.Continues.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision

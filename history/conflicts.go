@@ -73,14 +73,14 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	return ""
 }
 
-// hidesKeys reports whether a key without a lease or TTL could have been created and deleted unnoticed in the revisions [from, to].
-// This is possible if the history of ordinary changes ([kv.SeriesMain]) has a gap there.
+// hidesKeys reports whether the history lacks records of ordinary keys ([kv.SeriesMain]) in the revisions [from, to]. If so, a key
+// without a lease or TTL may have been created and deleted there without a trace.
 func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
 }
 
-// originOf traces the value of e back to the change that introduced it. If e is an undo or a repeated write, that is an earlier change.
-// Otherwise it is e itself. The second argument lists the key's earlier states, oldest first.
+// originOf returns the change that originally wrote the value that e writes. Usually this is e itself. It is an earlier change if e
+// restores an old value, or repeats the previous write. The slice contains the key's states before e, oldest first.
 func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
@@ -97,8 +97,8 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	return e
 }
 
-// repeats reports whether a second write of the same value merely repeats the first write. The arguments are the authors of the two
-// writes. They must be the same client, and not anonymous. The second [kv.Author.Message] must be empty or equal to the first.
+// repeats reports whether two writes of the same value count as one, judging by their authors. Both must come from the same client,
+// which must not be anonymous. later.Message must be empty or equal to first.Message.
 func repeats(later, first *kv.Author) bool {
 	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
 		(later.Message == "" || later.Message == first.Message)
@@ -108,8 +108,8 @@ func repeats(later, first *kv.Author) bool {
 // journal. For more keys, readOthers sends one query for their whole range.
 const indexedKeys = 16
 
-// readOthers reads from the history the other changes of the given keys, that is, the changes that the undo does not revert. It returns the
-// ranges of revisions for which the history lacks records. The keys must be sorted.
+// readOthers searches the history for changes of the given keys that are not being undone. The keys must be sorted. It returns the
+// revision ranges that are missing from the history.
 func (p *Plan) readOthers(ctx context.Context, keys []*keyUndo) (gaps []kv.HistoryGap, _ error) {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k *keyUndo) bool {
 		return p.Request.Force || k.oldest().revision >= p.Request.Base || !k.needsRecords()

@@ -18,8 +18,8 @@ type Position struct {
 	// epoch is when the cluster began to record its history, or the time of its last disaster recovery. The unit is milliseconds.
 	epoch    int64
 	revision kv.Revision
-	// For an administrative change, index is the Raft log index of the change, and count is its position among the changes of that log
-	// entry. Both are 0 for a change of keys.
+	// These two fields locate an administrative change, such as a new user. They are the index of its Raft log entry, and its position
+	// within that entry. Both are 0 for a change of keys.
 	index kv.Index
 	count int
 }
@@ -106,8 +106,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	}
 	for _, g := range slices.Backward(gaps) {
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
-			// Do not report a history gap twice, or if it ends before the current position. Gaps that affect every kind of record
-			// (g.Series == 0) are reported by resume() instead.
+			// Skip this history gap if it was already reported, or lies before the current position. Also skip a gap in all kinds of
+			// records (g.Series == 0), which resume() reports.
 			continue
 		}
 		if g.Reason == kv.GapMissing && g.Holder != "" {
@@ -124,9 +124,11 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	return b, nil
 }
 
-// resume checks whether a [Follower] can continue reading the history at p. It returns a Batch without records, whose position says
-// where to continue. Normally this is p. But a restored or recovered cluster may have reused revision numbers. The Batch then has an
-// earlier position, and reports a gap in the history.
+// resume decides where a [Follower] continues to read the history, given its saved position p. It returns the new position in a Batch
+// without records.
+//
+// Normally, reading continues at p. After a restore or recovery, the cluster may have reused revision numbers. Reading then continues
+// earlier, and the Batch reports a gap.
 func resume(p Position, status *kv.HistoryStatus) Batch {
 	b := Batch{Position: p}
 	started := max(status.Started.UnixMilli(), 0)
@@ -172,8 +174,8 @@ func (b *Batch) add(records []kv.HistoryRecord) {
 	}
 }
 
-// read returns the next batch of history records, newest first. The batch covers the revisions [from, last]; read chooses its end. Each
-// record contains all its changes.
+// read returns the next batch of history records, newest first. The batch starts at the revision "from". The first result is the
+// revision at which the batch ends. No record is truncated.
 func (f *Follower) read(
 	ctx context.Context, from, latest kv.Revision,
 ) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {
@@ -235,8 +237,9 @@ type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }
 
-// fill completes p with history records that have expired on the queried member, but still exist on another. For each [kv.Series], it
-// uses the member with the most records. If that member is unreachable, the gap remains, and its field Holder names that member.
+// fill fills the gaps in p where the queried member has already deleted old history records. It fetches each class of records
+// ([kv.Series]) from the member that has kept the most. If that member is unreachable, the gap remains, and [kv.HistoryGap.Holder]
+// names the member.
 func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
 	others, ok := f.journal.(journals)
 	hasHolder := func(g kv.HistoryGap) bool { return g.Holder != "" }

@@ -14,8 +14,8 @@ import (
 // LastChangeError reports that a request to undo the caller's last change has failed, because it is not certain which change the caller
 // means. The caller must specify the revisions instead.
 type LastChangeError struct {
-	// Revisions lists, in ascending order, the revisions of the change that Err describes. It is empty if that change cannot be undone.
-	// It can have more than [MaxRevisions] elements.
+	// Revisions identifies the change that the error message mentions, in ascending order. It is empty if that change cannot be undone.
+	// Its length can exceed [MaxRevisions].
 	Revisions []kv.Revision
 	// Err has the message and the code.
 	Err error
@@ -41,10 +41,10 @@ type ownChange struct {
 // change. For example, after "A, B, C, undo, undo", the result is A.
 type lastChange struct {
 	empty Plan
-	// The field "open" lists the undos whose reverted change the search has not reached yet. The search goes backwards in time, so it
-	// finds an undo before the change that was undone.
+	// The search reads the history backwards, so it finds each undo before the original change. The field "open" lists the undos whose
+	// original change has not been found yet.
 	open []*ownChange
-	// seen contains the first revision of each change that the search has examined so far.
+	// seen is the set of changes that were already examined. A change can span several revisions, and is identified by the first one.
 	seen map[kv.Revision]bool
 	// undone lists the key changes that the caller's undo operations have made, newest first. It grows as the history is read
 	// backwards.
@@ -134,9 +134,8 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 	return c.revisions, c.checkIntended()
 }
 
-// checkStillUndone verifies that the caller's earlier undos are still in effect. The search for the caller's last change relies on
-// this, because it skips undone changes. It is an error if a key has changed since its undo: that write may have brought the undone
-// change back.
+// checkStillUndone returns an error if a key has been modified since the caller reverted it with an undo. That write may have reapplied
+// the reverted change. It is then unclear which change the next undo should revert.
 func (l *lastChange) checkStillUndone(ctx context.Context) error {
 	var names [][]byte
 	newest := map[string]*kv.KeyChange{}

@@ -13,9 +13,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Reader is a [kv.KV] whose reads at compacted revisions use the journal. The result of such a read lacks the keys whose state the journal
-// does not know, so call [Reader.Err] after the reads. Create a new Reader for each task, because it caches a page of keys. It is safe for
-// concurrent use.
+// Reader is a [kv.KV] that can read compacted revisions, by using the change history on disk. If that history is incomplete, results
+// can lack keys, so check [Reader.Err] after reading.
+//
+// A Reader caches results, so create a new one for each task. It is safe for concurrent use.
 type Reader struct {
 	store Store
 
@@ -24,8 +25,8 @@ type Reader struct {
 	page    kv.PastRangeResult
 	unknown map[string]kv.Omission
 	gaps    []kv.HistoryGap
-	// The field "hidden" is a gap in the history that may hide keys, or nil. If a key was deleted during the gap, a read at an earlier
-	// revision can miss that key.
+	// The field "hidden" is a gap in the history that can make reads incomplete, or nil. A key that was deleted during the gap can be
+	// missing from reads of earlier revisions.
 	hidden *kv.HistoryGap
 }
 
@@ -78,8 +79,8 @@ func (r *Reader) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error
 	return r.store.Compact(ctx, rev)
 }
 
-// Missing describes what the reads so far may lack. It returns the keys whose state the history does not know, in key order, and the gaps
-// in the history that can affect these reads.
+// Missing tells whether the earlier reads through r were incomplete. The first result lists the keys whose past state is unknown, in
+// key order. The second lists the gaps in the history that may have affected these reads.
 func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,10 +90,10 @@ func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 	return unknown, slices.Clone(r.gaps)
 }
 
-// Err returns an error that wraps [kv.ErrHistoryGap] if earlier reads may have missed keys.
+// Err returns an error that wraps [kv.ErrHistoryGap] if earlier reads may have missed keys because the history is incomplete.
 //
-// One case causes no error: a range read may miss keys with a lease or TTL, if the history lacks records of frequent writes
-// ([kv.SeriesBusy]). Use [Reader.Missing] to see these gaps too.
+// Even without an error, a range read may have missed keys with a lease or TTL. These keys are recorded separately ([kv.SeriesBusy]).
+// [Reader.Missing] also lists the gaps in those records.
 func (r *Reader) Err() error {
 	unknown, gaps := r.Missing()
 	r.mu.Lock()
@@ -182,8 +183,8 @@ func (r *Reader) load(ctx context.Context, read *kv.Range, start []byte) error {
 	return err
 }
 
-// noteMissing remembers why the result for the keys in [first, last) may be incomplete. It takes two things from the cached result
-// r.page: the keys with an unknown past state, and the gaps in the history. If last is nil, the range has no upper bound.
+// noteMissing records in r what the history could not tell about the keys in [first, last). It collects the keys whose past state is
+// unknown, and the gaps in the history. If last is nil, the range has no upper bound.
 func (r *Reader) noteMissing(first, last []byte) {
 	for _, u := range r.page.Unknown {
 		if bytes.Compare(u.Key, first) >= 0 && (last == nil || bytes.Compare(u.Key, last) < 0) {

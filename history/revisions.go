@@ -50,8 +50,8 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 	return &p, p.skipUnchecked(ctx)
 }
 
-// partDistance is the number of revisions that [Plan.findOtherParts] looks ahead. It searches them for further transactions of one
-// large change, such as an import.
+// A large change, such as an import, can consist of several transactions. partDistance is how many revisions [Plan.findOtherParts]
+// looks ahead to find more of them.
 const partDistance = 200
 
 // findOtherParts checks whether the undo would revert only a part of a change. A large change, such as an import, consists of several

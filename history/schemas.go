@@ -11,8 +11,8 @@ import (
 
 // Violations returns the planned changes that violate a schema.
 //
-// The undo may delete a required key, such as "tls/cert", together with all of its optional parent "tls". It may also delete all keys
-// under a schema, or replace a single value with nested keys, or the reverse.
+// Deleting a required key such as "tls/cert" is no violation in these cases: (1) "tls" is optional, and is deleted completely. (2) All
+// keys under the schema are deleted. (3) The key is replaced by nested keys ("tls/cert/file"), or by a plain value at "tls".
 func (p *Plan) Violations(ctx context.Context) (all []kv.Violation, _ error) {
 	var store kv.Store = p.store
 	if j, ok := store.(joined); ok {

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// instanceUndo contains the changes that an undo plans for the three keys of a service instance. A field is nil if its key does not
-// change.
+// instanceUndo contains the planned changes for one service instance during an undo. An instance has three keys: its registration, its
+// health check and its health state. A field is nil if its key does not change.
 type instanceUndo struct{ instance, check, health *Change }
 
 // skipUnchecked keeps the undo from leaving a service instance without a health check that it needs. Such an instance would never be
@@ -61,8 +61,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 	return nil
 }
 
-// needsCheck reports whether a service instance must have a health check after the undo. An instance has three keys: registration,
-// health check and health state. Each argument holds one of them, before and after the undo. The last argument may be nil.
+// needsCheck reports whether a service instance must have a health check after the undo. The arguments say how the undo changes the
+// instance's registration, its health check and its health state. The last argument may be nil.
 func needsCheck(instance, check Change, health *Change) bool {
 	switch {
 	case instance.New == nil:
@@ -71,14 +71,14 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// A service instance without a lease or TTL normally needs a health check. Make an exception if it already had none of the three
-	// before the undo. A client can create such an instance by writing its keys directly.
+	// The service instance would have no lease, no TTL and no health check after the undo. Allow this only if it was already so before
+	// the undo. A client can create such an instance by writing its keys directly.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
 	return !hasNeither
 }
 
-// changeOf returns the state of a key before and after the undo. If a planned change is given, that is the result. Otherwise the key
-// stays as it is, so Old and New both hold its current state. A key that the caller may not read counts as missing.
+// changeOf returns the state of a key before and after the undo. It returns *planned if that pointer is not nil. Otherwise the undo
+// leaves the key unchanged, so both Old and New hold the current state. A key that the caller may not read counts as missing.
 func (p *Plan) changeOf(ctx context.Context, planned *Change, key []byte) (Change, error) {
 	if planned != nil {
 		return *planned, nil

@@ -112,8 +112,8 @@ type Plan struct {
 	// Keys that already have this state are not written.
 	Changes []Change
 	Skipped []Skipped
-	// Gaps lists the revision ranges that are missing from the history. A gap can hide key changes, so it prevents the undo. However,
-	// the undo is allowed if only frequent, automatic writes ([kv.SeriesBusy]) are missing.
+	// Gaps lists the revision ranges that are missing from the history. A gap normally prevents the undo, because unknown changes may
+	// have happened in it. Gaps that affect only heartbeats, locks and similar keys ([kv.SeriesBusy]) are tolerated.
 	Gaps []kv.HistoryGap
 	// Recorded is false if the history is disabled. The state to restore then comes from the old revisions that the store has in memory.
 	Recorded bool
@@ -128,8 +128,8 @@ type Plan struct {
 	// with a TTL.
 	now       kv.Time
 	clockRead time.Time
-	// 'concord apply' stores a list of the keys that each configuration owns. oldRecords caches these lists as they were at the
-	// revision that the undo restores. It is nil until first use.
+	// oldRecords caches the lists in which 'concord apply' records the keys that it manages. The lists are read at the revision to
+	// which the undo returns. The map is nil until first use.
 	oldRecords map[string]*kv.KeyValue
 	// partOf is set if the undo reverts only a part of a larger change, such as some transactions of an import. It is the first
 	// revision of that larger change.

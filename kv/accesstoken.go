@@ -142,10 +142,13 @@ type AccessToken struct {
 	// request with the token, rounded down to an hour. It is zero if that member
 	// has received no such request since its start.
 	LastUsed time.Time
-	// These fields say where the token comes from. They are empty for tokens created below feature level 3.
+	// Machine is set only for the root token of a machine, and names that machine.
 	//
-	// If this is a machine's root token, Machine is the name of that machine. Creator is the [Caller.User] that created the token. If a
-	// machine's root token created this token, directly or through other tokens, Origin is the name of that machine.
+	// Creator is the [Caller.User] that created the token.
+	//
+	// Origin names the machine whose root token created this token, directly or indirectly, if there is one.
+	//
+	// All three are empty for tokens created below feature level 3.
 	Machine, Creator, Origin string
 	// Limits is set by [CallerAdmin.ChangeToken].
 	Limits TokenLimits
@@ -165,9 +168,10 @@ type NewAccessToken struct {
 	// TTL is the lifetime of the token in cluster time, at most [MaxTTL]. 0 means that
 	// the token does not expire.
 	TTL time.Duration
-	// Machine is the optional name of a machine. The token becomes that machine's root token, so it must have the role root and no TTL.
-	// If the token already exists without a machine, the request sets its machine and changes nothing else. Clusters below feature
-	// level 3 ignore this field.
+	// Machine, if set, makes this token the root token of the named machine. The token must have the role root and no TTL.
+	//
+	// If the token already exists but belongs to no machine, the request only assigns it to this machine. Clusters below feature level
+	// 3 ignore this field.
 	Machine string
 }
 
@@ -191,8 +195,8 @@ type AccessTokenStore interface {
 	// [ManageAuth], and the role root to revoke a token with that role. Possible errors are
 	// [ErrTokenNotFound], and [ErrLastRoot] if no user or token with the role root would remain.
 	RevokeAccessToken(ctx context.Context, id TokenID) (Header, error)
-	// Can reports whether a user or token may access keys, and why. The caller needs the right
-	// [ManageAuth], except for queries about itself. The read is linearizable.
+	// Can reports whether a user or token may access keys, and why. A query about anyone but the caller requires the [ManageAuth]
+	// right. The read is linearizable.
 	Can(ctx context.Context, q AccessQuery) (AccessDecision, error)
 }
 

@@ -55,8 +55,8 @@ type Autopilot struct {
 	Voters int
 	// DeadAfter is the time without contact after which the leader replaces a member.
 	DeadAfter time.Duration
-	// RemoveAfter is the time without contact after which the leader removes a learner; 0 means 72 hours.
-	// DeadAfter applies instead if it is longer. Below feature level 3, RemoveAfter is 0 and has no effect.
+	// RemoveAfter is how long a learner must be unreachable before the leader removes it; 0 means 72 hours. The leader always waits at
+	// least DeadAfter. The setting needs feature level 3; below that level, it is 0 and is ignored.
 	RemoveAfter time.Duration
 	// LeaderZone is the zone to which the leader transfers the leadership, or empty. It needs feature level 3.
 	LeaderZone string

@@ -303,9 +303,8 @@ type LoginTokenStore interface {
 	// contain the token. The store checks the token again when it executes a request of the
 	// returned caller.
 	TokenCaller(ctx context.Context, id TokenID) (Caller, error)
-	// RevokeToken deletes a token. Each member rejects the token as soon as it has
-	// applied the change. It is not an error if the token does not exist. The caller
-	// needs the right [ManageAuth].
+	// RevokeToken deletes a token. Each member rejects the token once it has applied the deletion. A missing token is not an error. The
+	// call requires the [ManageAuth] right.
 	RevokeToken(ctx context.Context, id TokenID) (Header, error)
 }
 

@@ -101,10 +101,10 @@ type StoredBackupSchedule struct {
 	// Paused is true after the cluster was restored from a backup or recovered, until an operator confirms the schedule. Meanwhile, the
 	// members do not use any backup destination.
 	Paused bool
-	// Marker is the name of a file that identifies the backup directory. Members do not use a directory without this file.
+	// Marker names a file that must exist in the backup directory. Without this file, members do not use the directory.
 	//
-	// For S3, Marker is not a file name. It is empty, or says that the server is not AWS (since feature level 4). After a restore,
-	// Marker can also have a suffix that means "the restored backup was encrypted".
+	// The field also encodes two unrelated facts. For S3, it can mark a provider other than AWS (since feature level 4). After a
+	// restore, the suffix ".encrypted" says that the restored backup was encrypted.
 	Marker string
 }
 

@@ -2,8 +2,8 @@ package kv
 
 import "time"
 
-// BackupStats describes the scheduled backups of a member. Only the leader creates backups, so on any other member the times date from the
-// last term in which that member was the leader.
+// BackupStats describes the scheduled backups of a member. Only the leader creates backups. A follower therefore reports the backup
+// times from when it was last the leader.
 type BackupStats struct {
 	// Destination is a directory or an S3 URL. It is empty if the member has no scheduled backups.
 	Destination string

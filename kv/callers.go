@@ -91,10 +91,10 @@ type LeaseRules struct {
 
 // CallerAdmin reports and limits the callers of a cluster. Changes need feature level 3.
 type CallerAdmin interface {
-	// Callers reports the load that each caller causes. It needs the right [ReadTelemetry], and works without a quorum.
+	// Callers reports the load that each caller causes. It requires the [ReadTelemetry] right, and works without a quorum.
 	Callers(ctx context.Context) (CallerReport, error)
-	// ChangeToken changes the limits of an access token. It needs the right [ManageAuth], and the role root for a token with that role. A
-	// token cannot suspend itself. Other possible errors are [ErrTokenNotFound] and [ErrLastRoot].
+	// ChangeToken changes the limits of an access token. The caller needs the [ManageAuth] privilege. Only a caller with the root role
+	// can change a root token. A token cannot suspend itself. Possible errors include [ErrTokenNotFound] and [ErrLastRoot].
 	ChangeToken(ctx context.Context, id TokenID, c TokenChange) (AccessToken, Header, error)
 	// LeaseRules returns the settings for leases. The read is linearizable, and needs the right [AnyUser].
 	LeaseRules(ctx context.Context) (LeaseRules, error)

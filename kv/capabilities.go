@@ -13,8 +13,8 @@ import (
 //
 // Do not add fields. Package internal/keys/wiring describes the one way to add a function of a member.
 type Capabilities struct {
-	// Owner is the store or cluster that has created this value. A wrapper that embeds a member inherits the member's Capabilities
-	// method, so Owner is then not the wrapper. [CapabilitiesOf] detects such wrappers in this way.
+	// Owner is the store or cluster that these capabilities describe. [CapabilitiesOf] uses Owner to recognize a wrapper type that has
+	// only inherited the Capabilities method from an embedded store.
 	Owner any
 
 	// Auth stores users and roles, and checks the permissions of clients. If Auth is nil,

@@ -31,8 +31,8 @@ const (
 	SeverityInfo     = "info"
 )
 
-// findingKinds lists the kinds of problems that a diagnosis can report, the most severe first. The list has three sections, each ending
-// with the name of its severity: "critical", "warning" or "info". Within a section, causes come before their effects.
+// findingKinds lists the kinds of problems that a diagnosis can report, the most severe first. The words "critical", "warning" and
+// "info" are separators: each gives the severity of the kinds before it. Within one severity, a cause is listed before its effects.
 var findingKinds = strings.Fields(`
 	lost_writes data_mismatch cluster_conflict other_secret certificate_expired no_majority member_failed damaged disk_space disk_writes
 	memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
@@ -77,8 +77,8 @@ func MergeFindings(all []Finding) (merged []Finding) {
 		}
 		m.Began = began
 	}
-	// If a member is unresponsive, faulty or down, list the likely cause directly before that finding. Likely causes are a crash, a
-	// process pause or a slow link of the same member.
+	// Sort likely causes directly before their effects. For example, a member's crash is listed just before the finding that this
+	// member is down.
 	rank := func(f Finding) int {
 		for _, effect := range []string{"unresponsive", "member_fault", "member_down"} {
 			if (f.Kind == "crash" || f.Kind == "pause" || f.Kind == "slow_link") && reports[[2]string{effect, f.Subject}] > 0 {

@@ -103,10 +103,10 @@ func conflict(changes []change) bool {
 	return false
 }
 
-// order returns the sort key of the delete operation c in a deleteHeap.
+// order returns the sort key of the delete operation c in a deleteHeap. If c is inside a nested transaction, this is that transaction's
+// index among the operations. Otherwise it is -1.
 //
-// A delete in the nested transaction at position i gets i: it may overlap the puts of nested transactions before i. A top-level delete
-// gets -1: it must not overlap any put.
+// c may delete a key that a nested transaction with a lower index has put; see checkDuplicates.
 func (c *change) order() int {
 	if c.nested {
 		return c.op

@@ -10,8 +10,8 @@ import (
 
 const linkAdvice = "check the firewall and the MTU between the peer addresses of these members"
 
-// maxClockOffset is the largest clock difference between members that is not reported as a problem. It is far above the error of NTP, and
-// far below the difference that certificates tolerate.
+// maxClockOffset is how far the clocks of two members may differ before a problem is reported. Clocks that use NTP differ far less.
+// Certificate checks fail only at a far larger difference.
 const maxClockOffset = 5 * time.Second
 
 type findings []Finding
@@ -25,7 +25,8 @@ func (o *Overview) Findings() []Finding {
 	all, h := findings(o.details()), o.Health()
 	switch asked := o.label(o.Asked); {
 	case h.Unknown && o.Commits && o.Asked != o.Leader:
-		// The leader has not sent its status report, so the state of the other members is unknown. Do not report a lost majority.
+		// The queried member did not get the leader's status, so the state of the other members is unknown. Report a connection
+		// problem, and not a lost majority.
 		all.add("link", asked, "ask another member; if it gets a report, check the link of "+asked+
 			", and otherwise the open files and the load of the leader",
 			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
@@ -90,7 +91,7 @@ func (o *Overview) details() []Finding {
 	if len(versions) > 1 {
 		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
 	}
-	// Drop outdated findings: a member whose port did not respond in the last test may have reconnected since.
+	// Do not report a member as unreachable if it is connected now. Such a report comes from an earlier test, and is outdated.
 	return MergeFindings(slices.DeleteFunc(all, func(f Finding) bool {
 		hasReturned := func(m MemberOverview) bool { return m.Name == f.Subject && m.Connected }
 		return (f.Kind == "peer_port" || f.Kind == "unresponsive") && slices.ContainsFunc(o.Members, hasReturned)
@@ -116,7 +117,8 @@ func (m *MemberOverview) Findings() []Finding {
 	if r == nil {
 		return all
 	}
-	// Prefer the condition that the member reports, because it names the cause, which can also be too many open files.
+	// Add this generic message only if the member has not described the problem itself. The member's description is more precise:
+	// DiskFull can also mean too many open files.
 	if r.DiskFull && !m.hasCondition("disk_space") {
 		all.add("disk_space", name, "free disk space", "the disk of %s is full, so it rejects puts", name)
 	}
@@ -153,8 +155,8 @@ func (m *MemberOverview) Findings() []Finding {
 
 func (o *Overview) dataFindings() (all findings) {
 	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
-	// If the cluster has lost acknowledged writes, a member that still has them differs from the others. That difference needs no
-	// second report, because the member's health condition lost_writes covers it.
+	// Avoid reporting one problem twice. A member that has writes which the cluster has lost already reports "lost_writes". The
+	// resulting data mismatch needs no separate report.
 	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
 	for _, a := range o.Alarms {
 		subject := "the cluster"

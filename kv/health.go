@@ -21,7 +21,8 @@ type Health struct {
 	// Survives is the number of voters that can still fail without an interruption of the
 	// service. It is -1 if there is no leader or no majority.
 	Survives int
-	// Unknown is true if no working leader has reported the state of the voters. In that case, [Health.Survives] is 0 or -1.
+	// Unknown is true if the health of the voters is unknown, because no working leader has reported it. [Health.Survives] is then 0
+	// (no voter may fail) or -1 (no leader or no majority).
 	Unknown bool
 }
 
@@ -62,8 +63,8 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = majorityAdvice(silent, h.Voters)
-		// Do not advise starting more voters if a second copy of the cluster exists. After a disaster recovery, starting the old voters
-		// would make the recovered cluster reject writes.
+		// Normally, the advice is to start the missing voters. This is harmful if a disaster recovery has created a second cluster from
+		// the same data. Starting the old voters would make that second cluster reject writes.
 		if slices.ContainsFunc(o.Members, stoppedByConflict) {
 			h.Next = "select the data to keep before you start further members"
 		}

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A [DurationHistogram] has nine buckets for each doubling of the duration. Eight of their bounds match Prometheus's native histograms
-// with schema 3 (source: Prometheus, "Native Histograms", schemas). The ninth bound is at a round value: 1 ms, 2 ms, 4 ms and so on.
+// A [DurationHistogram] has nine bucket bounds per octave, that is, between a duration and its double. Eight of them are powers of
+// 2^(1/8) seconds, as in Prometheus (source: "Native Histograms", schema 3). The ninth is a round value: 1 ms, 2 ms, 4 ms and so on.
 const (
 	boundsPerOctave = 9
 	// The bucket bounds are between 2^firstOctave seconds, about 1 µs, and 2^lastOctave seconds, 64 s.
@@ -67,9 +67,8 @@ func DurationBucket(d time.Duration) int {
 	return bucket + int(at)
 }
 
-// firstBounds tells the search in octaveBounds where to start. It divides the interval [1, 2) into
-// 16 equal parts. Element i is the index of the first element of octaveBounds that is at least 1 +
-// i/16.
+// firstBounds is a lookup table that speeds up the search in octaveBounds. firstBounds[i] is the lowest index j with octaveBounds[j] >=
+// 1 + i/16.
 var firstBounds = [16]uint8{0, 1, 2, 2, 3, 4, 4, 5, 5, 6, 6, 7, 7, 7, 8, 8}
 
 // DurationBucketBound returns the upper bound of bucket i in seconds. For the last

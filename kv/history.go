@@ -34,9 +34,9 @@ type History interface {
 	// members. Below feature level 2, a change that does not enable history returns [ErrHistoryDisabled]. If a member runs an older
 	// program, the error matches [ErrUnsupported] and names the member. Disabling history deletes the journals.
 	ChangeHistory(ctx context.Context, c HistoryChange) error
-	// Purge removes the values of the keys in a range (see [Range]) from all existing records of all members. Keys, times and authors
-	// remain, and the current keys do not change. The caller needs the right [ManageCluster]. It returns [ErrHistoryDisabled] if history is
-	// disabled, and [ErrKeyNotFound] if no member has a matching record.
+	// Purge erases the recorded values of a key range (see [Range]) from the history on all members. Key names, times and authors
+	// remain, and the current data does not change. The caller needs the [ManageCluster] privilege. Purge returns [ErrHistoryDisabled]
+	// if history is disabled, and [ErrKeyNotFound] if no member has a matching record.
 	Purge(ctx context.Context, key, end []byte) (PurgeResult, error)
 }
 
@@ -118,8 +118,8 @@ type JournalStats struct {
 type PurgeResult struct {
 	// Header.Revision is the last revision that the purge covers.
 	Header
-	// Compacted is the oldest revision that the store still has in memory. A purge does not affect the memory, so reads from this
-	// revision on can still return purged values. To remove these too, call [KV.Compact] with Header.Revision.
+	// Compacted is the oldest revision that the store still has in memory. A purge erases only the history on disk. Reads at this
+	// revision or later can therefore still return purged values. To erase those too, call [KV.Compact] with Header.Revision.
 	Compacted Revision
 	// Pending contains the members that have not yet confirmed that they have removed the values from their journal files. These members
 	// rewrite the files as soon as they can.

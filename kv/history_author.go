@@ -15,8 +15,8 @@ type Author struct {
 	User string
 	// Interface names the API through which the request arrived, for example [InterfaceHTTP]. It is empty if unknown.
 	Interface string
-	// Address is the IP address of the client, without an IPv6 zone. It is zero if the client has none. Query results include it only
-	// if the caller has the right [ManageAuth].
+	// Address is the client's IP address without an IPv6 zone, or zero if the client has no IP address. History queries return it only
+	// to callers with the [ManageAuth] privilege.
 	Address netip.Addr
 	// Name is a name that the client states, such as "alice@laptop". It is not verified.
 	Name string
@@ -28,8 +28,9 @@ type Author struct {
 	// Continues links the transactions of one undo or import. In each transaction after the first, it is the revision of the first
 	// transaction; otherwise it is 0. The client supplies the value.
 	Continues Revision
-	// OverrideSchema exempts the change from all schemas. This needs the right [ManageCluster]. The history records the exemption as a
-	// separate [AdminChange], so the field is false in the results of history queries.
+	// OverrideSchema lets the write succeed even if it violates a schema. The caller needs the [ManageCluster] right.
+	//
+	// In the results of history queries, the field is always false. The history shows the override as a separate [AdminChange] instead.
 	OverrideSchema bool
 }
 

@@ -6,11 +6,10 @@ import (
 	"time"
 )
 
-// Series is a class of history records. Each class has its own share of the history's disk space, so it cannot displace the others. A
-// query can combine classes with |.
+// Series is a class of history records. Each class has its own share of the history's disk space. A query can combine classes with |.
 //
-// If any [Quota] exists, [SeriesBusy] shrinks from 7/16 to 3/16 of the space. The freed space is for revisions that change only keys
-// with a quota: 3/16 for those of [SeriesMain], and 1/16 for those of SeriesBusy.
+// Revisions that change only keys under a [Quota] get separate shares: 3/16 for [SeriesMain] records, and 1/16 for [SeriesBusy]
+// records. To make room, the normal share of SeriesBusy drops from 7/16 to 3/16 if any quota exists.
 type Series uint8
 
 // The series.
@@ -64,10 +63,10 @@ type HistoryQuery struct {
 	// Changes of other keys are removed from the returned records, and records that become empty are omitted. A query for a single key
 	// uses an index; other queries scan the history.
 	Key, End []byte
-	// Audit includes the changes of keys that the caller may not read. It requires the right [ManageAuth], and implies NoValues.
+	// Audit also returns changes of keys that the caller may not read. It needs the permission [ManageAuth], and implies NoValues.
 	//
-	// Administrative changes ([SeriesAdmin]) are returned only if Key is empty. They normally also require Audit. Callers can get their
-	// own without Audit: set [HistoryQuery.Own], and include SeriesAdmin in the Series field.
+	// To get administrative changes, set Audit and leave Key empty. Your own administrative changes need no Audit: instead, set
+	// [HistoryQuery.Own], and add [SeriesAdmin] to the field Series.
 	Audit bool
 	// Series selects the series; 0 means all.
 	Series Series
@@ -80,14 +79,14 @@ type HistoryQuery struct {
 	// Since and Until are inclusive bounds for the time; zero means no bound.
 	Since, Until time.Time
 
-	// Author selects records by their author. It must equal the user, the token name (with or without "token:"), the [Author.Name], or the
-	// part of that name before an "@". The values "cluster" and "embedded" also select the records with that [Author.Interface]. Callers
-	// with the right [ManageAuth] can also pass an IP address.
+	// Author selects records by their author. It can be a user name, a token name ("token:" is optional), or an [Author.Name]. For the
+	// name "ann@host", "ann" matches too. The values "cluster" and "embedded" also match [Author.Interface]. Selecting by IP address
+	// requires the [ManageAuth] right.
 	Author string
-	// Own selects the caller's own records: those with the user and [Author.Name] that [WithCaller] and [WithAuthor] have set. If
-	// neither is set, the IP address is compared. An earlier user or token with the same name does not match.
+	// Own selects only the caller's own changes. The caller is identified by its user ([WithCaller]) and author name ([WithAuthor]), or
+	// by its IP address if it has neither. A former user or token with the same name does not match.
 	//
-	// With NoChanges, Own also selects records of keys that the caller may not read. Their [Author.Message] is omitted.
+	// If the field NoChanges is set too, records of keys that the caller may not read are included, without their [Author.Message].
 	Own bool
 	// HideRoutine omits automatic changes, such as those of locks and queues (see [KeyClass]). It also omits puts that only renew a TTL
 	// or lease. Manual changes, such as deleting a job, stay visible. So do changes whose author has added a message.
@@ -139,8 +138,8 @@ type HistoryRecord struct {
 
 	// Changes contains one change per selected key, in the order of the transaction.
 	Changes []KeyChange
-	// Total is the number of keys that the revision has changed, including those that were not selected or that
-	// the caller may not read.
+	// Total is the number of all keys that this revision has changed. It includes keys that do not match the query, and keys that the
+	// caller may not read.
 	Total int
 	// Partial is true if this record continues on the next page of results. This happens when a page reaches [MaxHistoryLimit] changes
 	// or the size [HistoryPageBytes]. The next page starts with a record that has the same revision and further changes.
@@ -189,8 +188,8 @@ const (
 	ValuePurged
 	// ValueInGap: the key was changed, or may have been changed, in a [HistoryGap].
 	ValueInGap
-	// ValueTooLarge: the values of this revision were too large for the history. Each class of history records ([Series]) may use only
-	// a part of the disk space.
+	// ValueTooLarge: the values of this revision were too large for the disk space that the history allots to such records; see
+	// [Series].
 	ValueTooLarge
 )
 
@@ -300,8 +299,8 @@ type PastRange struct {
 	// Limit is the maximum number of keys per page, including those in [PastRangeResult.Unknown]; see [DefaultHistoryLimit]. Prefer
 	// large pages for a compacted revision, because the member reads the history from disk again for each page.
 	Limit int
-	// KeysOnly omits the values from the result. The history can lack a value because of [HistorySettings.Exclude] or [History.Purge].
-	// Such a key is normally listed in [PastRangeResult.Unknown]. With KeysOnly, it is returned like any other key.
+	// KeysOnly omits the values from the result. Keys whose values were excluded or purged from the history are then returned normally,
+	// and not in [PastRangeResult.Unknown]. See [HistorySettings.Exclude] and [History.Purge].
 	KeysOnly bool
 	Level    ReadLevel
 	// Reserve lets the caller limit the memory of the result, like [Range.Reserve]. While the result grows, the store calls Reserve
@@ -319,8 +318,8 @@ type PastRangeResult struct {
 	Unknown []UnknownKey
 	// Gaps lists the missing parts of the history that can affect the result, newest first. All are after the requested revision.
 	//
-	// If a key was deleted during a gap, it can be missing from both fields KVs and Unknown. For a gap of the class [SeriesBusy], this
-	// affects only keys with a lease or TTL, and keys below [ReservedPrefix].
+	// A key that was deleted during a gap may not appear in the result at all, not even in Unknown. A gap in [SeriesBusy] can hide only
+	// keys with a lease or TTL, and keys that start with [ReservedPrefix].
 	Gaps []HistoryGap
 	// Next is the [PastRange.Key] for the next page, or nil on the last page. A page can be empty although more follow.
 	Next []byte

@@ -10,10 +10,10 @@ import (
 type KeyRotation struct {
 	// Start begins a new key rotation, unless one is already in progress.
 	Start bool
-	// Now, if true, skips the transition period, which gives clients time to trust the new certificate authority.
+	// Now rotates the keys without a transition period. Clients then get no time to start trusting the new certificate authority.
 	//
-	// If both Start and Now are true, a normal rotation in progress is abandoned, and a new one begins. The secrets that the abandoned
-	// rotation has created are discarded.
+	// If Start is set too, a new rotation replaces a normal one that is in progress. The secrets created by the replaced rotation are
+	// discarded.
 	Now bool
 	// Finish ends the transition period.
 	Finish bool

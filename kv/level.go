@@ -12,11 +12,12 @@ type ClusterLevel struct {
 
 // LevelAdmin reads and raises the feature level of a cluster. An upgrade of the members does not raise it.
 type LevelAdmin interface {
-	// Level returns the feature level of the cluster. The read is linearizable. The caller needs the right [AnyUser].
+	// Level returns the feature level of the cluster. The read is linearizable. Every authenticated caller may use it; see [AnyUser].
 	Level(ctx context.Context) (ClusterLevel, error)
-	// RaiseLevel raises the feature level of the cluster, which cannot be undone. The caller needs the right [ManageCluster]. If a member
-	// runs an older program, the error matches [ErrUnsupported] and names the member. If only learners that do not respond have an older
-	// program, RaiseLevel removes them. They join again when they return with a new program.
+	// RaiseLevel raises the feature level of the cluster. This cannot be undone, and requires the [ManageCluster] right.
+	//
+	// If a member's Concord version is too old, the error matches [ErrUnsupported] and names the member. But if all such members are
+	// unreachable learners, RaiseLevel removes them instead. They rejoin when they return with a new version.
 	RaiseLevel(ctx context.Context, level uint32) error
 }
 

@@ -72,7 +72,8 @@ type MemberOverview struct {
 // Up reports whether the member responded or is connected to the leader.
 func (m *MemberOverview) Up() bool { return m.Report != nil || m.Connected }
 
-// votes reports whether the member works well enough to count towards a majority. It does not check whether the member is a voter.
+// votes reports whether the member is healthy enough to count towards a majority. It checks only the health, so it can also be true for
+// a learner.
 func (m *MemberOverview) votes() bool {
 	return m.Up() && !m.Unacknowledged && (m.Report == nil || !m.Report.DiskStalled)
 }

@@ -48,8 +48,8 @@ type Violation struct {
 	Rule, Expected string
 	// Warn is true if the violation does not prevent the write.
 	Warn bool
-	// OptionalMap is set if the write deletes a required key inside an optional map. For example, a schema can make the map tls
-	// optional, but require tls/cert if the map exists. OptionalMap is the key prefix of the innermost such map.
+	// OptionalMap is set if the write deletes a required key whose parent is optional. It is the key prefix of the nearest such parent.
+	// For example, a schema may allow "tls/" to be absent as a whole, but otherwise require "tls/cert".
 	OptionalMap string
 }
 
@@ -68,8 +68,8 @@ func (v Violation) String() string {
 // at once, as a transaction of puts. It returns nil for valid input, and is safe for concurrent use.
 type SchemaCompiler func(Schema) (check func(*Op) *Violation, err error)
 
-// SchemaAdmin manages schemas. Changes need feature level 3 and the right [ManageCluster]. Without this right, a caller
-// sees only the schemas of prefixes in which it has a permission. Reads are linearizable.
+// SchemaAdmin manages schemas. Changes need feature level 3 and the [ManageCluster] right. A caller without ManageCluster sees a schema
+// only if it has a permission for keys under the schema's prefix. Reads are linearizable.
 type SchemaAdmin interface {
 	// Schemas returns the schemas without their documents, sorted by prefix.
 	Schemas(ctx context.Context) ([]Schema, error)
@@ -80,7 +80,7 @@ type SchemaAdmin interface {
 	// too, unless s.Warn is set.
 	SetSchema(ctx context.Context, s Schema) error
 	RemoveSchema(ctx context.Context, prefix string) error
-	// CheckWrites returns the violations of puts and of deletions of single keys, without executing them.
-	// The caller needs the write permission for the keys.
+	// CheckWrites returns the schema violations that ops would cause, without executing ops. It checks puts, and deletions of single
+	// keys. The caller needs write permission for the keys.
 	CheckWrites(ctx context.Context, ops []Op) ([]Violation, error)
 }

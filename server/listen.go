@@ -22,9 +22,8 @@ const (
 	OnlyHealth = conn.OnlyHealth
 )
 
-// Listen returns a listener for Config.Listeners that has its own TLS configuration and [Serving].
-// cfg replaces Config.TLS; nil means no TLS. One server can thus have ports with and without TLS,
-// and a separate port for metrics.
+// Listen wraps l for use in Config.Listeners, with settings that apply only to this port. cfg replaces Config.TLS; nil means no TLS.
+// The last argument selects what the port serves, for example only metrics.
 func Listen(l net.Listener, cfg *tls.Config, what Serving) net.Listener {
 	return conn.NewListener(l, cfg, what, false)
 }

@@ -88,8 +88,9 @@ type Catalog struct {
 	services map[string]map[string]*entry // by name and ID
 }
 
-// entry contains the decoded keys of one service instance. Three keys store its registration, health state and maintenance state. Two
-// more store copies of the registration: one after a mass failure, and one after a crash. Each key can be missing.
+// entry contains all stored data of one service instance: its registration, health state and maintenance state. It also contains the
+// copies of the registration that are saved when this instance crashes, or when many instances fail at once. Each part has its own key,
+// and can be missing.
 type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; instance is then nil

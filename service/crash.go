@@ -77,8 +77,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		}
 	}
 	found := before.Service(name)
-	// Report only the service instances that have really failed; they have Instance.Retained set. The deleted keys are no reliable
-	// list: after a mass failure, they also include copies of healthy instances (servicekey.Retained).
+	// Return only the IDs of failed service instances. Do not take the IDs from the keys deleted above, because some of these keys can
+	// be saved copies of healthy instances.
 	retained := found.filter(func(in *Instance) bool { return in.Retained })
 	for _, in := range slices.Concat(retained, found.Crashed) {
 		ids = append(ids, in.ID)

@@ -133,8 +133,8 @@ func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, err
 	return &stored, nil
 }
 
-// hasCheck reports whether a service instance has a health check. The first argument is the key that stores the instance's health
-// state. A disabled instance has that key even without a health check.
+// hasCheck reports whether a service instance has a health check. The arguments are the instance's health key and its registration key.
+// The existence of the health key is no proof, because disabling an instance also creates that key.
 func hasCheck(health, instance kv.KeyValue) bool {
 	if h := servicekey.ParseHealth(health.Value); h.Disabled {
 		return h.CheckState != ""
@@ -224,11 +224,11 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 }
 
-// detachCheck removes the health check of a service instance whose address or port changes. The check would otherwise keep testing the
-// old address.
+// detachCheck keeps a health check from testing the old address after a service instance has moved. It acts only if the client lacks
+// the permission to delete the check.
 //
-// This is a workaround for clients without permission to delete the check. It deletes the instance, which the next write creates again.
-// The check is then older than its instance, and the leader deletes such checks.
+// It deletes the instance instead, and the next write recreates the instance. The leader then deletes the check, as it does with every
+// check that is older than its instance.
 func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.HealthKey())
@@ -251,11 +251,11 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck tests whether a service instance can keep its health state during an update. For this, its address, port and health check
-// must be unchanged.
+// sameCheck tests whether an update keeps the address, port and health check of a service instance. If so, the instance can keep its
+// health state.
 //
-// On success, it returns comparisons that protect the update against concurrent changes. It returns nil if something has changed, or if
-// the caller may not read the stored instance.
+// The result is nil if they differ, or if the caller may not read them. Otherwise, it holds the conditions for the update's
+// transaction, which detect concurrent changes.
 func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
@@ -312,8 +312,8 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	}
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	// The key of the service instance may have expired already. Still delete the two keys that can remain. One records the instance's
-	// crash. The other is a copy of the instance, kept for clients when most instances fail at once.
+	// The service instance may have expired already. In that case, delete what it has left behind: its crash record (CrashKey) and its
+	// saved copy (RetainedKey).
 	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),

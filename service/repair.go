@@ -61,8 +61,8 @@ func (r *Registration) restore(ctx context.Context, in *registered) (err error) 
 		return nil
 	}
 	health := servicekey.HealthValue{State: string(Unknown)}
-	// The service instance may have been removed because its health check failed. Register it again with the state Down. With the state
-	// Unknown, clients could send requests to it.
+	// The service instance may have been removed for failing its health check. So register it again as Down instead of Unknown, to keep
+	// clients from sending requests to it.
 	if in.Check != nil && in.Check.RemoveAfter > 0 {
 		health = servicekey.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
 	}

@@ -17,8 +17,8 @@ import (
 // Access contains the data of a [State] that decides who can use the cluster, such as its users, roles and tokens. It remains valid
 // after [State.Close].
 type Access struct {
-	// Restored is true if these users and tokens come from a later cluster that was created by a restore. A credential that is missing
-	// here was not necessarily revoked. The restore may have used a backup from before the credential existed.
+	// Restored is true if this data comes from a cluster that was itself restored from a backup. A missing credential is then no proof
+	// of a revocation: the credential may just be newer than that backup.
 	Restored bool
 
 	tables  *auth.Tables
@@ -52,11 +52,12 @@ func (s *State) Access() (Access, error) {
 	return a, err
 }
 
-// OnlyKeys returns an Access that contains only the fingerprints of the cluster keys that a key rotation has replaced.
+// OnlyKeys returns a copy that keeps only the fingerprints of retired cryptographic keys. It drops everything else, such as users and
+// tokens.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a copy in which the users, roles, tokens, JWT issuers and login rules are unknown. A restore does not
-// treat unknown credentials as revoked; see [Ending].Later.
+// WithoutCredentials returns a copy that has no information about users, roles, tokens, JWT issuers and login rules. A restore does not
+// conclude from this that they were revoked; see [Ending].Later.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
@@ -75,12 +76,11 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 	return a, added
 }
 
-// Continues guesses whether this cluster was restored from a backup of the given cluster. Backups do not record this, so it requires
-// two signs.
+// Continues guesses whether the receiver's cluster was restored from a backup of the argument's cluster. Backups do not record this
+// fact.
 //
-// (1) Both clusters know the same credential. This alone proves nothing, because a new cluster can reuse a root token.
-//
-// (2) This cluster's revision is huge. A restore sets the revision to the current time in microseconds; see [Plan].Now.
+// The two clusters must share a credential. That is not enough, because a new cluster can reuse a root token. So the receiver's
+// revision must also look like a timestamp, as it does after a restore; see [Plan].Now.
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
@@ -98,8 +98,8 @@ func (s *State) TakeAccess(newest Access) error {
 	return nil
 }
 
-// Lacks lists the access rights that exist in the given newer state, but not in s. It returns one line of text per credential or role.
-// It omits expired tokens and the tokens of machines.
+// Lacks lists the access rights that are missing in s, compared with a newer state of the cluster. It returns one line of text per
+// credential or role. It omits expired tokens, and the tokens of the cluster's own machines.
 func (s *State) Lacks(newest Access, now time.Time) []string {
 	if !s.machine.AuthTables().Enabled() {
 		return nil
@@ -127,13 +127,13 @@ type Ending struct {
 	Machines bool
 	// Encrypted is true if the backup location that is being restored from contains encrypted backups.
 	Encrypted bool
-	// Recipients is a fingerprint of the public keys that encrypted the newest backup in the restore's source. It is 0 if these keys
-	// are unknown.
+	// Recipients is a fingerprint of the public keys that encrypted the newest backup, or 0 if they are unknown. It refers to the
+	// backup location that is being restored from.
 	Recipients uint32
 }
 
-// EndAccess removes the credentials and permissions that e selects from the restored state, such as expired or revoked ones.
-// [State.Apply] must not be called afterwards.
+// EndAccess removes credentials and permissions from the restored state, such as expired or revoked ones. The argument selects what to
+// remove. Do not call [State.Apply] afterwards.
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
 	own, _ := archive.ParseRecipients(s.machine.BackupSchedule().Recipients) // invalid ones count as none
@@ -214,7 +214,7 @@ func (c Credentials) Lines() (lines []string) {
 	return lines
 }
 
-// Credentials returns the credentials of the state. The result is empty if authentication is disabled.
+// Credentials lists the access tokens, users, JWT issuers and login rules in s. The result is empty if authentication is disabled.
 func (s *State) Credentials() (c Credentials) {
 	t := s.machine.AuthTables()
 	if !t.Enabled() {

@@ -97,8 +97,8 @@ func Check(dir string) (r Report, err error) {
 	return r, nil
 }
 
-// lock locks dir, or returns an error if the member is running. If dir has no lock file, no member uses it. lock then creates and
-// locks the file only if the argument create is true.
+// lock locks the data directory dir, and returns a function that unlocks it. It fails if a member is running there. If dir has no lock
+// file and create == false, nothing is locked, because no member can be using dir.
 func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// inspectIdentity reads member.json and determines the state of the data directory, without reading the log or the snapshots. The first
-// result is zero unless member.json is valid.
+// inspectIdentity returns the content of member.json, or zero if that file is not valid. It also classifies the data directory, without
+// reading the log or the snapshots.
 //
-// The callback receives an error for each damaged or missing file, and for a recorded loss of log entries. The caller must report a
-// missing log itself.
+// It calls damage() for each damaged or missing file, and if member.json says that log entries were lost. It does not report a missing
+// log; the caller must do that.
 func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member memberfile.File, state start.State, err error) {
 	facts, identityErr, err := start.Inspect(fsys, dir)
 	if _, newer := errors.AsType[*memberfile.FormatError](err); newer {

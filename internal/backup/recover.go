@@ -245,9 +245,8 @@ func (r *recovery) replay(m *machine.Machine) (replica.Choice, error) {
 		return choice, fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
 	}
 	r.history.Sync()
-	// Apply the remaining entries, which may be uncommitted. Do not write their history records to disk yet: if the recovery fails, a
-	// leader of the old cluster can still replace these entries. The records wait in the [machine.Feed] until the recovery has taken
-	// effect.
+	// Apply the remaining entries, but keep their history records in memory (in [machine.Feed]) until the recovery has taken effect.
+	// These entries may be uncommitted. If the recovery fails, a leader of the old cluster can still overwrite them.
 	return choice, state.replay(r.log, choice.Last, func() {})
 }
 
@@ -264,8 +263,11 @@ func promotionOf(member kv.Member) (changes []machine.MemberChange) {
 	return append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: member.ID, Demoted: member.Demoted}})
 }
 
-// removeOtherMembers makes this member the only member of the cluster, and a voter. It applies this change as one log entry at the
-// given position. It also raises the revision, to avoid reusing revisions of the removed members or of lost entries.
+// removeOtherMembers makes this member a voter, and removes all other members. It applies this change as one log entry at the given
+// position.
+//
+// If the old cluster may have reached a higher revision than this member, the revision jumps ahead, so that no revision number is used
+// twice.
 func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) error {
 	self := kv.MemberID(r.done.Member.ID)
 	var promotion, removals []machine.MemberChange

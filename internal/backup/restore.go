@@ -40,11 +40,10 @@ type Plan struct {
 	// clients start again. If Bump is 0, the cluster continues at the revision of the backup and
 	// retains the history. Use 0 only if nothing was written after the backup.
 	Bump kv.Revision
-	// Now, if not zero, makes the new cluster start at the revision Now.UnixMicro(), and the field Bump is ignored. All members need
-	// the same value.
+	// Now, if not zero, sets the new cluster's first revision to Now.UnixMicro(), and overrides Bump. All members need the same value.
 	//
-	// This revision is higher than all revisions of earlier restored clusters, unless they averaged a million revisions per second. It
-	// stays below 2^53 until the year 2255, so a JSON number holds it exactly.
+	// Each restore thus starts above the revisions of earlier restored clusters. This assumes fewer than a million revisions per second
+	// on average. The revision fits exactly into a JSON number (below 2^53) until the year 2255.
 	Now time.Time
 }
 
@@ -96,9 +95,9 @@ func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, er
 }
 
 // copyDirOwner gives all files in dir the same owner as dir, so that the member can use files that root has created. The files in the
-// optional second directory get this owner too.
+// optional directory "aside" get this owner too.
 //
-// It also does this if err, the caller's earlier error, is not nil. It then returns err instead of its own error.
+// A non-nil err does not skip this work, but is returned in place of any new error.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {

@@ -182,8 +182,8 @@ func (s *salvage) replace() (err error) {
 	if err != nil {
 		return err
 	}
-	// Record the recovery even if the recovered data lists no other members. The list can be incomplete, because log entries that added
-	// members may be lost.
+	// Always record that a disaster recovery has happened, even if this member seems to have no peers. Peers may still exist, because
+	// the log entries that added them may be lost.
 	next := memberfile.Recovery{ID: randomID(), Member: uint64(s.done.Plan.Members[0].ID), OldCluster: uint64(s.m.Cluster())}
 	for _, other := range s.done.Others {
 		next.Addrs = append(next.Addrs, other.PeerAddrs...)

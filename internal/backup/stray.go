@@ -8,11 +8,10 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// FindStray helps to detect that a new member was given the wrong data directory (the second argument). It returns existing data
-// directories that the user probably meant. Such a directory either contains the given one, or holds a restored backup that no member
-// has used yet.
+// FindStray returns existing data directories that the user probably meant instead of the directory "own". There are two kinds: a
+// parent of "own", and a restored backup that no member has used yet.
 //
-// FindStray searches base and two levels below it, and skips unreadable directories.
+// The search covers the directory "base" and two levels below it. Unreadable directories are skipped.
 func FindStray(base, own string) []FoundMember {
 	return findStray(vfs.OS(), filepath.Clean(base), filepath.Clean(own), 2)
 }

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// disablesName is the name of a file that lists when the change history was turned off, oldest first. Turning the history off
-	// deletes it. Members do not copy this file from each other, so it shows only the commands that this member has applied.
+	// disablesName is the file that lists each time the change history was disabled and thereby erased, oldest first. The list contains
+	// only commands that this member has applied, because members do not copy the file from each other.
 	disablesName = "disabled.json"
 	maxDisables  = 1000
 )

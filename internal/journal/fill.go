@@ -149,8 +149,8 @@ func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers 
 	mayExist := false // a peer has some of the records, or its answer is unusable
 	for _, p := range peers {
 		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
-		// The peer may not have finished all purges, so this member must omit the purged values while copying. Skip the peer if this
-		// member no longer knows which keys those purges covered.
+		// The peer's journal may still contain values that a purge should have erased. These values must not be copied. Skip the peer
+		// if this member no longer knows which keys were purged.
 		_, purgesKnown := h.PurgesAfter(l.Purged)
 		if err != nil || !purgesKnown {
 			mayExist = true
@@ -189,8 +189,8 @@ func (j *Journal) hasRoomFor(size int64) bool {
 	return j.space.Budget-j.stats.Load().Bytes > 2*size // for the download and the segment
 }
 
-// markExpired gives up on fetching the missing records in g, because they have expired on the other members. Records of one class
-// ([machine.Series]) must expire in order. So markExpired does nothing while older records of that class are still unexpired here.
+// markExpired marks the missing records in the gap g as expired, so that this member stops asking its peers for them. It does nothing
+// unless all older records of the same [machine.Series] have expired, because records must expire in order.
 func (j *Journal) markExpired(id uint64, g gap) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -31,8 +31,8 @@ func (e *AheadError) Error() string {
 // not detect lost entries within the last millisecond of the log, or lost entries of a history that started after the
 // snapshot. The journal removes their records later, when the state machine announces other records with the same numbers.
 func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
-	// Ignore unreadable journal files, so that the member can still start. Such files are no evidence that the Raft log has lost
-	// entries. Their records become a gap in the history.
+	// Ignore unreadable journal files, so that the member can still start. This function only looks for proof that the Raft log has
+	// lost entries, and such files prove nothing. Their records become a gap in the history.
 	names, _ := fsys.ReadDir(dir)
 	j := &Journal{fs: fsys, dir: dir}
 	var newest *segment
@@ -55,8 +55,9 @@ func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
 	return &AheadError{File: j.path(newest.name), Revision: newest.last.Revision}
 }
 
-// contradicts reports whether the journal record number m.Seq on disk differs from m in its revision or time. Such a record comes from
-// lost Raft entries, or from a copy of the cluster. Queries must not return it, or an undo could restore wrong values.
+// contradicts reports whether the stored record with the sequence number m.Seq has a different revision or time than m. Such a record
+// is left over from lost Raft entries, or from a clone of the cluster. It must be hidden from queries, or an undo could restore wrong
+// values.
 func (j *Journal) contradicts(series machine.Series, m machine.Mark) bool {
 	stored, found := j.storedMark(series, m.Seq)
 	return found && stored != m
@@ -82,8 +83,8 @@ func (j *Journal) storedMark(series machine.Series, seq uint64) (machine.Mark, b
 	return s.marks[seq-s.marks[0].Seq], true
 }
 
-// readMarks reads the block that contains the end of record number seq. It returns the identifiers of all records in this block. On an
-// error, it silently returns nil, because queries and [Journal.Verify] report such errors.
+// readMarks returns the identifiers of all records in one block of the journal: the block in which record number seq ends. It returns
+// nil if the block cannot be read. Reporting that error is left to queries and to [Journal.Verify].
 func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	i := slices.IndexFunc(segments, func(seg *segment) bool { return seg.endsRecord(seq) })
 	if i < 0 {
@@ -109,8 +110,8 @@ func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	return marks
 }
 
-// dropContradicted removes journal records that disagree with the state machine. It handles one category of records ([machine.Series]),
-// and removes those with a sequence number > kept. If that fails, it treats all segment files of this category as missing.
+// dropContradicted removes journal records that disagree with the state machine. It removes all records of the given category after the
+// given sequence number. If that fails, the journal stops using all segment files of this category.
 func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
 	if err := j.dropAfter(series, kept); err != nil {

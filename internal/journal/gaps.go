@@ -18,8 +18,8 @@ type gap struct {
 
 func (g *gap) records() int64 { return int64(g.last.Seq - g.prev.Seq) }
 
-// gaps returns the ranges of records that the state machine has produced but the journal lacks, oldest first. It examines only the
-// given series.
+// gaps returns the ranges of records that are missing from the journal, oldest first. It checks only one class of records; see
+// [machine.Series].
 func (j *Journal) gaps(series machine.Series) (gaps []gap) {
 	s := &j.series[series]
 	expired := j.progress.Expired[series]
@@ -140,14 +140,13 @@ func rangeScope(key, end []byte) Scope {
 	return func(prefix string) bool { return kv.OverlapsPrefix(key, end, prefix) }
 }
 
-// affects reports whether the history records that are missing in the gap g may concern the keys that scope selects. Keys under
-// [kv.ReservedPrefix] are not considered.
+// affects reports whether g, a gap in the history, may hide changes of the keys in scope. It ignores keys under [kv.ReservedPrefix].
 func (s *snapshot) affects(g *gap, scope Scope) bool {
 	if scope == nil || !g.series.OfQuotas() {
 		return true
 	}
-	// This gap in the history affects only keys under a quota. It matters only if a quota covered some of the queried keys at that
-	// time.
+	// The missing records are all for key prefixes that had a quota. So check whether any of the queried keys had a quota during the
+	// gap.
 	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
 		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last
 		return duringGap && scope(p.Prefix)

@@ -49,8 +49,8 @@ type extent struct {
 	// These fields identify two records. "prev" is the record just before this block or segment. "last" is the last record that ends
 	// inside the block or segment. If there is none, last == prev.
 	prev, last machine.Mark
-	// top is the highest revision in the block or segment. It is higher than last.Revision if the final record continues in the next
-	// block.
+	// top is the highest revision in this block or segment. Unlike last.Revision, it also counts a record that starts here and ends in
+	// the next block.
 	top              kv.Revision
 	minWall, maxWall int64    // range of the wall-clock times, in milliseconds
 	low, high        keyBound // range of the keys

@@ -10,8 +10,8 @@ import (
 const (
 	indexBuckets = 64
 	blockBits    = 12
-	// A segment is full when it has maxBlocks blocks or maxEntries index entries. Its last record can exceed these limits. A segment
-	// that thus grows beyond 4,096 blocks or 4*maxEntries entries gets no index.
+	// A segment file accepts no new record once it has maxBlocks blocks or maxEntries index entries. A large final record can push the
+	// file past these limits. Above 4,096 blocks or 4*maxEntries entries, the file gets no index.
 	maxBlocks  = 3500
 	maxEntries = 200_000
 	// directorySize is the size in bytes of the bucket table in a segment's hash index. For each bucket, the table contains its end

@@ -58,8 +58,8 @@ type Journal struct {
 type series struct {
 	// segments is sorted and has no overlaps. Queries share the slice, so it is replaced instead of modified.
 	segments []*segment
-	// The field "active" writes the segment file that receives new records, or is nil. While the Raft log is replayed, this segment can
-	// contain older records than the finished segments.
+	// The field "active" is the writer of the unfinished segment file, or nil. Its records are not always the newest: during a replay
+	// of the Raft log, finished segments can have newer ones.
 	active *builder
 	// marks is a cache for the method storedMark. It contains the sequence numbers, revisions and times of the records in the most
 	// recently read block.

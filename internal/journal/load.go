@@ -170,8 +170,8 @@ func (r *reader) scanHeaders() (headers []header, err error) {
 		}
 		h, ok := parseHeader(data, r.id, offset)
 		complete := ok && h.end() <= r.size
-		// The file's footer contains copies of the block headers, and this scan can run into a damaged footer. To skip such copies,
-		// accept a block only if its records come after those of the previous block.
+		// The file's footer contains copies of the block headers. If the footer is damaged, this scan could mistake a copy for a new
+		// block. So require that each block has newer records than the previous one.
 		inOrder := headers == nil || h.after(&headers[len(headers)-1])
 		if complete && inOrder {
 			headers = append(headers, h)
@@ -198,8 +198,8 @@ func (h *header) after(p *header) bool {
 	return h.prev.Seq >= p.last.Seq && startsLater
 }
 
-// fitsNeighbours reports whether block i of a journal file is the successor of block i-1. A record can span blocks. But the first block
-// must not start inside a record, and the last block must not end inside one.
+// fitsNeighbours reports whether block i of a journal file continues exactly where block i-1 ends. It also checks that the file neither
+// starts nor ends in the middle of a record.
 func fitsNeighbours(headers []header, i int) bool {
 	h := &headers[i]
 	if i == len(headers)-1 && h.open() {

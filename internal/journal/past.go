@@ -18,10 +18,10 @@ type pastKey struct {
 	// changed is the revision of the key's first known change after the requested revision, or 0 if there is none.
 	changed kv.Revision
 	omitted kv.Omission
-	// mayBeBusy is true if the key looks like one that changes often, such as a heartbeat or a lock. This is a guess, based on the
-	// key's next known change. It matters because the journal stores the changes of such keys separately; see [machine.Busy].
+	// mayBeBusy is true if the key seems to change often, like a heartbeat or a lock. The journal stores the changes of such keys
+	// separately; see [machine.Busy]. The guess is based on the key's first known change after the requested revision.
 	mayBeBusy bool
-	// segment and block say where the journal stores the value of this key version. They are set only if the field "changed" is not 0.
+	// These two fields locate the key's old value in the journal files. They are set only if the journal has a later change of the key.
 	segment *segment
 	block   int
 }
@@ -89,8 +89,8 @@ func (p *pastRange) collect(ctx context.Context) error {
 	return p.fillPage(p.prune(limit))
 }
 
-// mayHideChanges reports whether the missing history records in g are needed for this read. The read starts with the keys at the
-// revision p.base, and undoes each change back to p.Revision.
+// mayHideChanges reports whether the history gap g can make this read of a past revision incorrect. The read needs all key changes
+// between p.Revision and the later revision p.base.
 func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
 		return false
@@ -184,9 +184,8 @@ func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	return k.omitted
 }
 
-// maybeSkipped reports whether the requested revision may never have existed in this cluster. The values at such a revision are
-// unknown. Revision numbers are skipped by a recovery, a restore or an import. The result is also true for revisions from before the
-// history began.
+// maybeSkipped reports whether the cluster may have skipped the requested revision number, so that its values are unknown. A recovery,
+// a restore or an import can skip numbers. Revisions from before the start of the recorded history also count as skipped.
 func (p *pastRange) maybeSkipped() bool {
 	return slices.ContainsFunc(p.result.Gaps, func(g kv.HistoryGap) bool { return g.Series == 0 && g.From <= p.Revision })
 }

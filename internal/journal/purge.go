@@ -79,8 +79,8 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 		if seg.series == machine.Admin {
 			continue
 		}
-		// The state machine keeps only the latest purge requests. If it has dropped one that this journal has not completed, the keys
-		// to purge are unknown. To be safe, delete each segment file that starts before the revision of that request.
+		// The state machine remembers only recent purge requests. If it has forgotten an unfinished one, it is unknown which values
+		// must be erased. To be safe, delete every segment file that is old enough to contain them.
 		discard := !complete && seg.prev.Revision < s.History.Forgotten
 		found, err := s.hasValues(ctx, seg, purges)
 		if err != nil {
@@ -127,8 +127,8 @@ func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine
 			}
 		}
 		scan.close()
-		// The scan skips an incomplete record at the end of a segment, but that record can also contain values to purge. Report such a
-		// segment too. It is then rewritten without the incomplete record.
+		// If the segment ends with an incomplete record, assume that this record contains values to purge, because the scan has skipped
+		// it. The purge then rewrites the segment without this record.
 		found = found || seg.top > seg.last.Revision
 	}
 	return found, err

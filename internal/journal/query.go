@@ -21,8 +21,8 @@ const pageBlocks = 2048
 // members.
 type cursor struct {
 	revision kv.Revision
-	// admin is the sequence number of the administrative history record at which the page starts. It is 0 if the page starts at a
-	// record of key changes.
+	// admin is set if the page of results starts at an administrative change, such as a new user. It is the sequence number of that
+	// change's history record. Otherwise it is 0.
 	admin uint64
 	// position is the index of the first key change to return from the history record. One record can have more changes than fit into
 	// one page of results.
@@ -63,8 +63,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed matters if the caller's name once belonged to another user or token. It marks the last journal record from that time. A
-	// query for the caller's own changes returns only later records.
+	// nameFreed is the point in the journal up to which the caller's name may have belonged to another user or token. A query for the
+	// caller's own changes returns only records after this point.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage
@@ -131,8 +131,8 @@ func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 	return f
 }
 
-// seriesFor returns the kinds of history records that q reads. Records of administrative changes, such as a new user, normally require
-// q.Audit. Without it, a caller gets only its own administrative changes, and only on explicit request.
+// seriesFor returns the kinds of history records that q reads. Administrative records, such as the creation of a user, need q.Audit. As
+// an exception, callers can request their own with q.Own and [kv.SeriesAdmin].
 func seriesFor(q *kv.HistoryQuery) kv.Series {
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
 	requestsOwnAdmin := q.Own && q.Series&kv.SeriesAdmin != 0
@@ -167,8 +167,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	if f.revisions == nil || g.Series == kv.SeriesAdmin {
 		return true
 	}
-	// The query asks for specific revisions. Report the gap in the history only if it covers one that was not found. A revision cannot
-	// be partly missing, because one record holds all its changes.
+	// The query lists specific revisions. The history gap g matters only if one of them lies in g and was not found. A revision that
+	// was found is always complete, because a single record holds all its changes.
 	found := map[kv.Revision]bool{}
 	for i := range q.page.Records {
 		if r := &q.page.Records[i]; r.Admin == nil {

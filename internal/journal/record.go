@@ -161,7 +161,7 @@ func (d *decoder) version(v *version, key []byte, rev kv.Revision) {
 	d.values += v.size
 }
 
-// decode decodes the records of the block b.header. They share the memory of data.
+// decode parses data into b.records. b.header must already be set. The records point into data; they are not copies.
 func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	h := b.header
 	d := decoder{data: data, limit: int(h.values.size)}
@@ -192,8 +192,8 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	if d.failed || len(b.records) == 0 {
 		return false
 	}
-	// Check that the block header (h.last) names the last complete record. Normally that is e, the final record. If e continues in the
-	// next block, it is the record before e.
+	// Check that h.last identifies the last record that ends in this block. If the final record e continues in the next block, that is
+	// the record before e.
 	if h.open() {
 		return e.Prev == h.last
 	}

@@ -13,10 +13,11 @@ import (
 // expire, so a record can exceed the maximum age by this time.
 const ageSteps = 16
 
-// Expire deletes records that exceed the journal's age or size limit. The argument is the cluster time. It also deletes leftover files
-// whose [machine.History.ID] is not the current one. It returns false if history is disabled and no files remain.
+// Expire deletes the records that exceed the journal's age or size limit at the given cluster time. It also deletes leftover files of
+// an earlier history; see [machine.History.ID]. It returns false if no further call is needed, because history is disabled and no files
+// remain.
 //
-// Do not call it during a replay of the Raft log, when the limits may be outdated.
+// Do not call it while the Raft log is replayed, because the limits may be outdated.
 func (j *Journal) Expire(now kv.Time) (again bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -106,11 +107,11 @@ func (j *Journal) removeUnused() error {
 	return nil
 }
 
-// Shrink deletes old segment files until the journal has at most size bytes, and reports whether it has succeeded. It first deletes
-// records of keys that have a quota, because these must not displace other records. It then deletes only the kinds of records that the
-// second argument selects.
+// Shrink deletes old files until the journal has at most size bytes, and reports whether it has succeeded. [Journal.Fill] can later
+// copy the records back from other members.
 //
-// When there is space again, [Journal.Fill] copies the records back from other members.
+// Records of keys with a quota are deleted first, so that they cannot push out other records. The second argument selects which other
+// categories may be deleted.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -140,8 +141,8 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	}
 }
 
-// nextToShrink chooses the class of records from which Shrink deletes the next segment file. Records of keys with a quota go first,
-// then the oldest records. It returns nil if there is nothing to delete.
+// nextToShrink returns the class of history records whose oldest file Shrink should delete next, or nil if there is none. It prefers
+// the classes for keys with a quota. Otherwise it picks, among the given classes, the one with the oldest records.
 func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
 	for _, series := range []machine.Series{machine.QuotaBusy, machine.QuotaMain} {
 		if s := &j.series[series]; s.bytes() > 0 {

@@ -30,8 +30,8 @@ func (j *Journal) SetSpace(s Space) {
 // limit returns the maximum size of the journal on this member, in bytes.
 func (j *Journal) limit() int64 { return min(j.position.History.MaxBytes, j.space.Limit) }
 
-// share returns how many bytes the journal may use for one class of records. Each class gets a fixed fraction of the journal's size
-// limit. Keys with a quota have two classes of their own. Their space is taken from the class [machine.Busy].
+// share returns how many bytes the journal may use for the record class s. Each class gets a fixed fraction of the journal's size
+// limit. If quotas are used, [machine.Busy] gives a part of its space to [machine.QuotaMain] and [machine.QuotaBusy].
 func (j *Journal) share(s machine.Series) int64 {
 	sixteenths := [...]int64{machine.Main: 8, machine.Busy: 7, machine.Admin: 1, machine.QuotaMain: 3, machine.QuotaBusy: 1}
 	if len(j.position.History.Quotas) > 0 {

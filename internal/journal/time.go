@@ -62,11 +62,11 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext helps to find the last revision before a given time. rev is the answer only if rev+1 came after that time. So checkNext
-// returns a [GapError] if the journal may lack rev+1.
+// checkNext returns a [GapError] if the journal may lack the record of revision rev+1. Without that record, it is unknown how long rev
+// was the current revision.
 //
-// It tolerates missing records of compacted revisions, except for ordinary key changes ([machine.Main]). A read then reports the
-// affected keys as unknown.
+// A gap is tolerated if its revisions are compacted and it is outside the ordinary key changes ([machine.Main]). Reads report the keys
+// affected by such a gap as unknown.
 func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
 		if g.series == machine.Admin || g.records() == 1 { // the time of the last record in a gap is known

@@ -14,13 +14,13 @@ import (
 type Viewer struct {
 	// Author identifies the caller, for [kv.HistoryQuery.Own].
 	Author kv.Author
-	// Created is when the caller's access token was created, or 0. Changes before that time cannot have been made by this caller. The
-	// journal cannot look this time up, because it may have deleted the record of the token's creation.
+	// Created is when the caller's access token was created, or 0. Earlier changes do not count as the caller's own. The time must be
+	// passed in, because the journal's own record of the creation may have expired.
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
-	// Scope says which keys a query covers if it specifies no key range. The query reports missing history records only if they can
-	// concern these keys.
+	// Scope restricts which gaps in the history a query reports: only those that can affect the keys in Scope. It applies to queries
+	// without a key range.
 	Scope Scope
 	// Addresses is true if the caller may see the network addresses of the clients that made the changes.
 	Addresses bool
@@ -59,9 +59,8 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor helps to tell the caller from an earlier user or token with the same name. It finds the newest journal record that
-// deletes a user, or creates a token, with this name. Older records may belong to someone else. The result is zero if there is no such
-// record.
+// predecessor finds the point in the journal before which the caller's name may have belonged to someone else. This point is the latest
+// deletion of a user, or creation of a token, with that name. The result is zero if the journal has no such record.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()

@@ -19,8 +19,8 @@ func (j *Journal) drain() {
 	if j.closed {
 		return
 	}
-	// Take only the batches that are queued now, so that the loop ends even if the state machine keeps adding more. Call Take even if
-	// the queue is empty: the position that it returns can advance without a batch.
+	// Process only the batches that are queued now, so that the loop ends even under constant writes. Call Take at least once: even
+	// with an empty queue, it can report that the state machine has advanced.
 	for left, _ := j.feed.Waiting(); ; left-- {
 		batch, position := j.feed.Take()
 		if batch != nil {
@@ -40,8 +40,10 @@ func (j *Journal) drain() {
 	j.publishStats()
 }
 
-// moveTo records that the journal has processed the state machine's changes up to p. If p has a different [machine.History.ID], the
-// files for that ID are loaded. If a stored record disagrees with p, all records of its class ([machine.Series]) are dropped.
+// moveTo records that the journal has processed all changes up to the position p.
+//
+// If the history ID ([machine.History.ID]) has changed, moveTo loads the files of the new history. It also compares the records on disk
+// with p. After a mismatch, it deletes all records of the affected [machine.Series].
 func (j *Journal) moveTo(p machine.FeedPosition) {
 	if j.position.History == nil {
 		j.loadDisables()
@@ -52,9 +54,9 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 	before := j.position
 	j.position = p
 	for series := range machine.SeriesCount {
-		// The number of the state machine's last record can jump forward, after a snapshot was loaded or events were dropped. If a
-		// record with the new number is already on disk, it must match. If it does not, earlier records may be wrong too, so delete all
-		// records of this [machine.Series].
+		// The state machine can skip ahead, after a snapshot was loaded or events were dropped. Compare its newest journal record with
+		// the copy on disk, if there is one. After a mismatch, older records may be wrong too. So delete all records of this category
+		// ([machine.Series]).
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
 			j.dropContradicted(series, 0)
 		}
@@ -72,8 +74,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	if cannotStore || expired || s.has(e.Mark.Seq) {
 		return
 	}
-	// A replay of the Raft log can bring back values that were already purged from the history. If this record is older than a
-	// completed purge, make that purge run again.
+	// A purge erases old values from the history, but a replay of the Raft log can write them again. So mark all purges that came after
+	// this record as not done yet.
 	if h.PurgeCount < j.progress.Purged {
 		j.progress.Purged = h.PurgeCount
 		if err := j.saveProgress(); err != nil {
@@ -82,8 +84,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 		}
 	}
 	tooLarge := j.appendRecord(batch, e, skipCompression, 0)
-	// A record that exceeds the cluster-wide size limit of the history is stored without its values. A record that exceeds only this
-	// member's own, lower limit is not stored at all, because other members store the complete record.
+	// If the record exceeds the cluster-wide size limit of the history, store it without its values. If this member has a lower limit
+	// of its own, skip the record instead. Other members can still store the complete record.
 	if tooLarge && !j.failed && j.limit() == h.MaxBytes {
 		j.appendRecord(batch, e, skipCompression, kv.ValueTooLarge)
 	}

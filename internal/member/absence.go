@@ -20,10 +20,10 @@ var ErrRemovedWhileAbsent = &kv.Error{
 	Message: "the cluster removed this member while it was absent; when it is opened again, it joins with a new member ID",
 }
 
-// absence measures how long this member has been without a leader. It also decides whether the member rejoins after it was removed.
+// absence measures how long this member has been without a leader, and decides whether a removed member rejoins the cluster.
 //
-// At feature level 3 or higher, the stored reason for the removal decides. At lower levels, no reason is stored. The member then
-// rejoins if it was absent long enough for an automatic removal.
+// A member rejoins if it was removed automatically for being offline. Below feature level 3, the cluster stores no reason for a
+// removal, so the member guesses from the measured time.
 type absence struct {
 	node *Node
 
@@ -34,17 +34,15 @@ type absence struct {
 	gapEnd time.Time
 }
 
-// gapMemory is the number of election timeouts for which a member remembers a past loss of contact with the leader. A suspended member
-// may be removed from the cluster, and learn this only some time after it resumes. The remembered loss of contact then explains the
-// removal.
+// gapMemory is how long a member remembers that it had lost contact with the leader, in election timeouts. The member may learn only
+// after reconnecting that it was removed from the cluster. It must then still know whether its absence can have caused the removal.
 const gapMemory = 10
 
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
 	s := a.node.replica.Status()
-	// s.Failing means that this member has a fault or a bad connection. The autopilot treats such a member as absent, so do the same
-	// here. But ignore s.Failing until the first contact with a leader. After a start, it is always true until the connections are
-	// tested.
+	// A member with a fault or a bad connection (s.Failing) counts as absent, as it does for the autopilot. This rule applies only
+	// after the first contact with a leader, because s.Failing is always true right after a start.
 	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}

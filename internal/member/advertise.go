@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 )
 
-// wildcards replaces addresses such as 0.0.0.0:2379, to which other processes cannot connect, by the addresses of this machine. It
-// remembers the results, because they are wrong after a change of the network. Only the start of a member uses it.
+// wildcards replaces listen addresses such as 0.0.0.0:2379 with this machine's real addresses, to which other processes can connect. It
+// remembers the results, to detect when the machine's addresses change. It is used only while a member starts.
 type wildcards struct {
 	advertise func(addr string) ([]string, error)
 	replaced  map[string][]string // by wildcard address
@@ -46,7 +46,8 @@ func (w wildcards) replace(addrs ...string) (all []string, _ error) {
 	return all, nil
 }
 
-// provisional returns the loopback addresses that have replaced a wildcard address because the machine had no network.
+// provisional returns the loopback addresses that this member advertises in place of a wildcard such as 0.0.0.0. Loopback is the
+// fallback for a machine that has no network.
 func (w wildcards) provisional() (addrs []netip.AddrPort) {
 	for _, replacements := range w.replaced {
 		for _, text := range replacements {
@@ -59,7 +60,7 @@ func (w wildcards) provisional() (addrs []netip.AddrPort) {
 	return addrs
 }
 
-// outdated reports whether a wildcard address would now get other replacements.
+// outdated reports whether the machine's addresses have changed since they were substituted for a wildcard address such as 0.0.0.0.
 func (w wildcards) outdated() bool {
 	for addr, old := range w.replaced {
 		current, err := w.advertise(addr)

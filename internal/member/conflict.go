@@ -30,10 +30,11 @@ const resolveConflict = "stop all members whose data is not needed, and then sta
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
-// resolveRecovery is the advice for the operator if the original cluster and a recovered cluster both run. Both clusters show it.
+// resolveRecovery tells the operator what to do if the old cluster still runs after a disaster recovery. The old and the recovered
+// cluster both show this text.
 //
-// The advice avoids --rejoin for the original members, because that flag works only on members that have detected the second cluster.
-// Members that were down at the time would ignore the flag, and elect their own leader.
+// Do not advise --rejoin for the old members. Members that were down have not noticed the recovered cluster. They would ignore the
+// flag, and elect their own leader.
 const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
 	"(option Rejoin), or, if they are gone, restart one old member with --keep-data (option KeepData); " +
 	"to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
@@ -44,7 +45,8 @@ const resolveRecovery = "to keep the old data, as after a rehearsal, stop all re
 const rejoinIgnored = "this member keeps its data despite --rejoin, because that was set before the member found the conflict: " +
 	"first restart it without --rejoin, and wait until it reports the conflict again; then, "
 
-// keepIgnored tells the operator why --keep-data has not resolved a conflict that a disaster recovery has caused.
+// keepIgnored tells the operator why --keep-data was ignored. That flag chooses which cluster keeps its data after a disaster recovery
+// has split a cluster in two.
 const keepIgnored = "--keep-data has no effect, because it was set before this member last found the other side: " +
 	"first restart it without --keep-data; then, "
 
@@ -75,9 +77,8 @@ const conflictSearch = 300 * time.Millisecond
 // conflict.
 const conflictExpiry = 10 * time.Minute
 
-// copyExpiry is the number of election timeouts after which this member stops reporting a clone that no longer responds. A clone is a
-// process that runs on a copy of this member's data directory. The member polls clones regularly, so conflictExpiry does not apply to
-// them.
+// copyExpiry is how long this member keeps reporting a clone that no longer responds, in election timeouts. A clone is a process that
+// runs on a copy of this member's data directory. A short time is enough, because the member polls clones regularly.
 const copyExpiry = 8
 
 // resolveCopy tells the operator what to do if a process runs on a copy of a member's data directory, but the cluster still
@@ -117,8 +118,8 @@ func (c *conflicts) change(f func()) {
 	}
 }
 
-// forgetExpired forgets the conflicting clusters that were not seen recently. A stale entry would be harmful if this member later
-// became the only voter. Such a member stops when it knows of a conflicting cluster. mu must be held.
+// forgetExpired forgets the conflicting clusters that were not seen recently. This prevents a needless shutdown later: a cluster's only
+// voter stops if it knows of a conflicting cluster. mu must be held.
 func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
 	maps.DeleteFunc(c.others, func(id uint64, d foreignCluster) bool {
 		if id == d.Cluster {
@@ -151,8 +152,8 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	})
 }
 
-// endConflict is called when m has left a conflicting cluster, and has discarded its data to join this one. It deletes the record of
-// that conflict.
+// endConflict forgets the conflict with the cluster to which m used to belong. It is called when m has discarded its data to join this
+// cluster.
 func (n *Node) endConflict(m kv.Member) {
 	n.histories.Rejoins(m.PeerAddrs)
 	c := &n.conflicts
@@ -181,22 +182,22 @@ func (n *Node) conflict() (reason string, reject bool) {
 	}
 }
 
-// duplicates describes any other cluster with the same name and secret, and any running copy of this member. onlyCopy is true if it has
-// found just a copy.
+// duplicates describes the known duplicates: other clusters with the same name and secret, and running copies of this member. onlyCopy
+// is true if only a copy was found.
 //
-// The result "reject" is true if this member must therefore reject writes. That happens only in a single-voter cluster, until an
-// operator chooses to keep this member's data.
+// The result "reject" tells this member to reject writes. It is true only in a single-voter cluster, and only until an operator chooses
+// to keep this member's data.
 func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
 		return "", false, false
 	}
-	// A cluster with several voters continues to accept writes, and only reports the conflict.
+	// If a duplicate of this cluster exists, only a single-voter cluster rejects writes. A larger cluster just reports the duplicate.
 	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Forget duplicate clusters that no longer respond. A single-voter cluster does this only after an operator has set KeepData,
-	// because the duplicate may still hold different data.
+	// Forget conflicting clusters that no longer respond. If this member is the only voter, wait until an operator sets KeepData. The
+	// silent cluster may still hold different data.
 	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}
@@ -303,10 +304,10 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	return time.After(conflictExpiry / 10)
 }
 
-// saveMismatch updates the flag DataMismatch in member.json. The flag lets a start with Config.Rejoin discard this member's data. It is
-// set while the member is quarantined, or conflicts with another cluster.
+// saveMismatch records in member.json whether this member is quarantined, or conflicts with another cluster. If so, the next start with
+// Config.Rejoin may discard the member's data.
 //
-// Such a conflict is ignored if the member already runs with Config.Rejoin. Otherwise, an ordinary restart would discard the data.
+// A conflict is not recorded while Config.Rejoin is already set. This keeps an ordinary restart from discarding the data.
 func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()
@@ -362,8 +363,8 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 func (n *Node) loadConflicts(id memberfile.File) {
 	n.loadDifference(id.DataMismatch)
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
-	// A member sets DataMismatch when it is quarantined, and also when it finds a duplicate of its cluster. Only a quarantine raises an
-	// alarm. So without an alarm, assume a duplicate cluster.
+	// The saved flag DataMismatch has two possible causes: this member was quarantined, or it has found a duplicate of its cluster. A
+	// quarantine also raises an alarm. So if there is no alarm, assume a duplicate cluster.
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}

@@ -119,10 +119,10 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 	}
 }
 
-// acceptIntroduction passes the sender's peer addresses to the transport.
+// acceptIntroduction passes the sender's peer addresses to the transport, unless the sender has missed the removal of a member.
 //
-// It ignores a sender that does not know of all member removals. That sender is outdated, and may even belong to the old cluster that a
-// disaster recovery has replaced. A snapshot from the old cluster would overwrite the recovered data.
+// Such an outdated sender may belong to the old cluster from before a disaster recovery. Connecting to it is dangerous: it could send a
+// snapshot that overwrites the recovered data.
 func (n *Node) acceptIntroduction(from *introduction) {
 	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
 	if from.Cluster != n.machine.Cluster() {
@@ -149,8 +149,8 @@ func (n *Node) listedAddrs(id kv.MemberID) []string {
 // of the original cluster.
 const firstContactTimeout = 2 * time.Second
 
-// searchHistories checks, after a disaster recovery, whether the original cluster is still running. It runs during the start of this
-// member. With a later check, the member could accept writes before it notices the original cluster.
+// searchHistories checks whether the original cluster still runs after a disaster recovery. It is called during startup, so that the
+// recovered member finds that cluster before accepting writes.
 func (n *Node) searchHistories(ctx context.Context) {
 	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
 		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)
@@ -159,8 +159,8 @@ func (n *Node) searchHistories(ctx context.Context) {
 	}
 }
 
-// seekOtherHistory is used after a disaster recovery has split a cluster in two. It configures this member, which discards its data, to
-// join the other cluster. It adds that cluster's addresses to SeedAddrs, because the configured addresses may not lead there.
+// seekOtherHistory configures this member to join the other part of a cluster that a disaster recovery has split. It is called when the
+// member discards its own data. The configured addresses may not reach the other part, so that part's addresses are added to SeedAddrs.
 func (c *Config) seekOtherHistory() {
 	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
 	for _, o := range saved.Others {

@@ -30,7 +30,8 @@ import (
 // The original may have received a new ID since the copy was made. The copy then looks like a removed member, and would join
 // the original's cluster. A member therefore also searches for its name before it joins again without an operator.
 
-// originalRuns reports whether a process with the ID of this member responds at its previous address.
+// originalRuns detects that this data directory was copied from a member that is still running. It reports whether another process with
+// the same member ID responds at the address in the stored member list.
 func (n *Node) originalRuns(ctx context.Context) bool {
 	if n.transport == nil {
 		return false
@@ -46,9 +47,9 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 // isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	if n.cfg.OperatorManaged {
-		// Members with the option OperatorManaged exchange no [contacts.Card], so it is unknown whether the other process is a copy or
-		// the result of a disaster recovery. However, a recovery leaves a cluster with only one member. Return false if there are no
-		// other members, so that a recovered member is not mistaken for a copy of the original one.
+		// This member may have been recovered from the data of the process at addr. It must then not count as an accidental copy. With
+		// OperatorManaged, members do not tell each other about recoveries. But a recovery leaves only one member, so assume a recovery
+		// if this member is alone.
 		if len(n.machine.Members()) <= 1 {
 			return false
 		}
@@ -67,8 +68,10 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	return sameMember && sameHistory
 }
 
-// snapshotNewAddrs takes a snapshot after the peer addresses of this member have changed. A copy of the data directory searches for
-// its original at the addresses in the snapshot, and would not find it at the old ones.
+// snapshotNewAddrs takes a snapshot if this member's peer addresses have changed.
+//
+// This helps to detect copies of the data directory. A process that starts on a copy checks whether the original member still runs. It
+// takes that member's addresses from the snapshot.
 func (n *Node) snapshotNewAddrs(ctx context.Context) {
 	listed := n.listedAddrs(n.id)
 	hasMoved := len(n.snapshotAddrs) > 0 && !slices.Equal(listed, n.snapshotAddrs)
@@ -90,8 +93,9 @@ func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 	return r.Card
 }
 
-// successorRuns reports whether a member of the same cluster responds at this member's previous address, and has the name with
-// which this member would join again. The parameter next is the identity of this member after it has discarded its data.
+// successorRuns detects that this data directory is a copy, and that the original member now runs under a new ID. It looks for a member
+// with the same cluster and name at this member's previous address. The argument "next" is the identity with which this member would
+// rejoin.
 func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool {
 	n := s.node
 	name := cmp.Or(n.cfg.Name, next.Name)
@@ -153,9 +157,8 @@ func (n *Node) storedAddrs(id kv.MemberID) []string {
 	return nil
 }
 
-// copyMark returns the path of the marker file which records that this data directory is a copy. The file name contains the
-// member ID and the ID of the last disaster recovery. The marker therefore no longer applies after the data is replaced or
-// recovered.
+// copyMark returns the path of a file that marks this data directory as a copy of another one. The mark must not apply after the data
+// is replaced or recovered. The file name therefore contains the member ID and the ID of the last disaster recovery.
 func (n *Node) copyMark(id memberfile.File) string {
 	branches, _ := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir) // the start reports a damaged file
 	return filepath.Join(n.cfg.Dir, fmt.Sprintf("copy-of-%x-%x", id.ID, lastRecovery(branches.Recoveries)))

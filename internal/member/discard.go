@@ -22,10 +22,10 @@ type discardError struct {
 
 func (e *discardError) Unwrap() error { return e.error }
 
-// discard returns an error that tells Open to set the data directory aside and start with an empty one; see [start.Discard].
+// discard returns an error that tells Open to rename the data directory and start with an empty one; see [start.Discard].
 //
-// The member gets a new ID, because it forgets its Raft votes and log entries. It may also only join a cluster (JoinOnly). Otherwise it
-// could form a second cluster while its peers are unreachable.
+// The member gets a new ID, because it loses its Raft votes and log entries. JoinOnly is set, so that the member cannot form a second
+// cluster while its peers are unreachable.
 func (s *startup) discard(d start.Decision) *discardError {
 	old := s.facts.File
 	e := &discardError{

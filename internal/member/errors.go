@@ -35,10 +35,8 @@ func isOwnError(err error) bool {
 	return found
 }
 
-// mapReadError is the variant of mapError for reads. It returns each [kv.Error] unchanged.
-//
-// The two differ if a context was canceled with a kv.Error as its cause. For a write, mapError must then report "outcome unknown". A
-// read changes nothing, so it can report the cause itself.
+// mapReadError is like mapError, but returns every [kv.Error] unchanged, even one that is the cause of a canceled context. mapError
+// reports such a cancellation as "outcome unknown", because a write may still take effect. A read has no such risk.
 func mapReadError(err error) error {
 	if isOwnError(err) {
 		return err
@@ -52,8 +50,8 @@ func mapError(err error) error {
 	if err == nil {
 		return nil
 	}
-	// Return errors of package kv unchanged, except after a timeout. A timeout error can wrap a kv error that only explains why the
-	// context ended. That error does not say whether the write was applied.
+	// Errors of package kv need no conversion. But always convert a timeout, even if it wraps a kv error. The wrapped error only says
+	// why the context ended, and not whether the write was applied.
 	if isOwnError(err) && !errors.Is(err, replica.ErrTimeout) {
 		return err
 	}

@@ -174,8 +174,8 @@ func (n *Node) lastReadableCommit() *wal.Position {
 	return &last
 }
 
-// sendFailure reports the failure of this member to its peers, until one accepts or refuses the report. It returns errNoAnswer if none
-// does. The local member list may be damaged, so the peer that has called most recently is tried first.
+// sendFailure tells a peer that this member has failed. It tries the peers in turn until one accepts or refuses the request, and
+// otherwise returns errNoAnswer. It starts with the peer that last contacted this member, because the local member list may be damaged.
 func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, healWait*n.cfg.ElectionTimeout+2*time.Second)
 	defer cancel()

@@ -14,8 +14,8 @@ func (n *Node) heapBytes() int64 {
 		return n.cfg.Hooks.Heap()
 	}
 	temporary := func() int64 { return n.ServerStats().ReservedBytes + n.machine.UploadBytes() }
-	// The subtraction can give a negative number. The heap size was measured at the last garbage collection. The request buffers and
-	// the GC ballast that are subtracted may have been allocated later.
+	// Clamp the result to 0. The heap size dates from the last garbage collection. It may not yet include the request buffers and the
+	// GC ballast that are subtracted here.
 	return max(0, n.heap.Needed(time.Now(), temporary)-n.cfg.Ballast)
 }
 

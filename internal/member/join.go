@@ -94,11 +94,11 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 	}
 }
 
-// claimMembership asks the cluster for this process's member ID and the member list. An operator must have added the process's peer
-// address first.
+// claimMembership asks the cluster for this process's member ID and the member list. An operator must have added the peer address
+// first.
 //
-// Each ID can be claimed only once. Otherwise a process could reuse it after losing its disk and its Raft votes. The ID is saved
-// locally before the cluster marks it as used, so an interrupted call can be repeated.
+// The cluster gives out each ID only once, so that a member that has lost its disk cannot vote twice. An interrupted call can still be
+// repeated: the ID is saved locally before the cluster marks it as used.
 func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberfile.File, []kv.Member, error) {
 	for {
 		n.transport = n.newTransport(id, nil, nil) // for calls only

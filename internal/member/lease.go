@@ -16,8 +16,8 @@ import (
 const leaseBytes = 256
 
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
-	// A member at its memory limit still grants a lease from its reserved memory if the caller has chosen the lease ID. Most clients
-	// do not choose the ID, but a queue worker does. It needs a lease to finish jobs and thereby free memory; see [Node.jobMemory].
+	// Queue workers need a lease to finish jobs, which frees memory; see [Node.jobMemory]. So their leases may use reserve memory if
+	// the member is at its memory limit. A nonzero g.ID indicates a worker, because most other clients do not choose a lease ID.
 	return n.grant(ctx, g, func(size int64) bool { return g.ID != 0 && n.memory.Borrow(size) })
 }
 
@@ -52,10 +52,8 @@ func (n *Node) grant(ctx context.Context, g kv.Grant, acceptsWhenFull func(size 
 	}
 }
 
-// A separate log entry needs much more CPU time than an additional command in an existing entry.
-// Therefore a lease renewal waits up to renewalDelay for other commands, with which it can share an
-// entry. It waits only if the caller allows this and the remaining TTL of the lease is at least
-// minLeftForDelay.
+// To save CPU time, a lease renewal can wait up to renewalDelay, so that it shares a log entry with other commands. It waits only if
+// the caller allows this, and the lease's remaining TTL is at least minLeftForDelay.
 const (
 	renewalDelay    = 250 * time.Millisecond
 	minLeftForDelay = 5 * time.Second

@@ -27,8 +27,8 @@ func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size 
 	extended.Failure = servicekey.KeepDisabled(t.Failure, get)
 	view.Close()
 	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil {
-		// The writes that KeepDisabled has added make the transaction too large, so use the original transaction. The leader will mark
-		// the disabled service instance as down a moment later.
+		// KeepDisabled has added writes that mark disabled service instances as down, but now the transaction is too large. Omit these
+		// writes. The leader will mark the instances as down a moment later.
 		extended = *t
 	}
 	res, err := n.writeTxn(ctx, c, &extended, size)

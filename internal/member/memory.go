@@ -34,8 +34,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		// Keep telling the other members that the memory limit is reached. They may have ignored earlier reports, while they still
-		// believed that a majority of the voters had free memory.
+		// Repeat the "memory full" message in every iteration, because the other members may have ignored the earlier ones. A member
+		// ignores the message while it believes that a majority of the voters has free memory.
 		if next.Full {
 			n.reportMemory(ctx, next)
 		}
@@ -48,10 +48,10 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	}
 }
 
-// neededFullVoter reports a voter that is out of memory and is also needed for a majority. It returns the zero value if there is none.
+// neededFullVoter looks for a voter that is out of memory, but is needed for a majority. It returns the zero value if there is none.
 //
-// Normally, that voter is this member. The leader also reports voters that have stopped applying entries. They cannot judge the
-// majority themselves, because their member list may be outdated.
+// Each member checks itself. However, a voter that has stopped applying entries may have an outdated member list. The leader therefore
+// does the check for such voters.
 func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
 	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
@@ -79,8 +79,8 @@ func (n *Node) memoryChanged(full bool) {
 	}
 }
 
-// reportMemory sends r to the other members. The report says whether the majority depends on a voter that is out of memory. Failed
-// calls need no retry: the report is repeated while the problem lasts, and expires after a few seconds.
+// reportMemory tells the other members whether a voter that is needed for a majority is out of memory. Lost messages need no retry. The
+// report is repeated while the problem lasts, and receivers forget it after a few seconds.
 func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 	if n.transport == nil {
 		return

@@ -140,8 +140,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// enterCluster starts the transport. If the member has no cluster yet, it also forms or joins one. The returned member list is normally
-// nil. It is set if an operator has added this member in advance, and the member has just obtained its ID.
+// enterCluster starts the transport. If the member has no cluster yet, it also forms or joins one. It returns the cluster's member list
+// only at the first start with the option JoinExisting; otherwise that result is nil.
 func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (
 	_ memberfile.File, members []kv.Member, err error,
 ) {
@@ -207,20 +207,22 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 	return nil
 }
 
-// awaitReplay waits until the member has applied the committed entries of its own log, so that eventual reads find the keys from
-// before the restart. It needs no other member. If the wait fails, for example for lack of memory, checkHasData rejects these reads.
+// awaitReplay waits until the restarted member has applied the committed entries in its local log. It needs no other member.
+// Afterwards, [kv.Eventual] reads see the keys from before the restart. If the replay fails, for example for lack of memory,
+// checkHasData rejects such reads.
 func (n *Node) awaitReplay(ctx context.Context) {
 	if n.replica.WaitApplied(ctx, n.replayTo) != nil || !n.isOnlyVoter() {
 		return
 	}
-	// After a crash, acknowledged writes can follow the stored commit index. The only voter commits them when it elects itself. The wait
-	// has a limit, because a full disk prevents the election.
+	// After a crash, the commit index on disk may not cover all acknowledged writes. This member is the only voter, so it commits its
+	// whole log once it has elected itself. Wait for that with a timeout, because a full disk prevents the election.
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.ElectionTimeout)
 	defer cancel()
 	_ = n.replica.WaitApplied(ctx, n.wal.LastIndex())
 }
 
-// commonLoops returns the loops that a member runs with and without peers. It also sets closing.repair.
+// commonLoops returns the background loops that every member runs, whether it is standalone or has peers. It also sets
+// n.closing.repair, which repairs damaged files at shutdown.
 func (n *Node) commonLoops() []func(context.Context) error {
 	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
 		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,

@@ -97,8 +97,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	}
 	n.replayTo = n.replica.Status().Commit
 	n.machine.LimitRestore() // all further snapshots come from a leader
-	// Check the journal before registering its Close method as a cleanup. If the check fails, the journal's files prove that Raft log
-	// entries were lost. Close could change these files.
+	// checkJournal detects lost Raft log entries by comparing the log with the journal's files. After a failed check, journal.Close
+	// must not run, because it could change this evidence. So register Close only after the check.
 	if err := n.checkJournal(); err != nil {
 		return err
 	}
@@ -138,10 +138,8 @@ func (n *Node) replicaObserver() replica.Observer {
 	return o
 }
 
-// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. Such a snapshot may not fit into memory,
-// because a voter can store it without ever loading it. Loading it must therefore stop at the memory limit.
-//
-// In contrast, a member always loads its own snapshots completely, even if its memory limit was lowered.
+// startsWithLeaderSnapshot reports whether the newest snapshot may have been received from a leader. This member may never have loaded
+// such a snapshot, so loading must stop at the memory limit. A member's own snapshots are loaded regardless of the limit.
 func (n *Node) startsWithLeaderSnapshot() bool {
 	all := n.snapshots.List()
 	if n.transport == nil || len(all) == 0 {
@@ -156,8 +154,8 @@ func (n *Node) startsWithLeaderSnapshot() bool {
 	return replacedLog || !isInLog
 }
 
-// checkJournal returns an error if the journal proves that the Raft log has lost entries. The state machine must have been restored from
-// the snapshot, and must not have applied any later log entry.
+// checkJournal returns an error if the change history on disk is ahead of the Raft log. This proves that the log has lost entries. Call
+// it after loading the snapshot, and before applying any log entry.
 func (n *Node) checkJournal() error {
 	state := n.machine.Status()
 	end, err := replica.LastTime(n.wal, replica.SnapshotMeta{Index: uint64(state.Applied), Time: int64(state.Time)}, n.wal.LastIndex())

@@ -50,8 +50,8 @@ type (
 	}
 	// membersResponse is the response to a joinRequest, claimRequest or membersRequest.
 	//
-	// With a claimRequest, a newly added member asks for its own ID. If Cluster is 0 in the response, that member must find its ID in
-	// Members, save it, and repeat the request.
+	// A new member sends a claimRequest to learn its member ID. A response with Cluster == 0 means: "look up your ID in Members, save
+	// it, and send the request again".
 	membersResponse struct {
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
@@ -229,8 +229,8 @@ func (n *Node) peerClient() peercall.Client {
 	return c
 }
 
-// callLimit returns the timeout for a request that another member can answer from memory. For a connected member, it includes the time
-// to open a new connection for the request. For any other member, it is one second.
+// callLimit returns the timeout for a quick request to another member, one that needs no disk access. The timeout includes several
+// round trips, because the request opens its own connection. If the member is currently disconnected, the timeout is one second.
 func (n *Node) callLimit(id kv.MemberID) time.Duration {
 	const roundTrips = 6
 	for _, p := range n.transport.Peers() {

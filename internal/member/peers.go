@@ -159,9 +159,9 @@ func (n *Node) rejectRemovedPeers() {
 	}
 }
 
-// addOutgoingVoter lets the transport connect to a removed voter that is still part of the joint configuration. The member
-// list no longer has the address of that voter, so after a restart the transport may have to try all known addresses. This is
-// safe, because the handshake verifies the member ID.
+// addOutgoingVoter lets the transport connect to a removed voter that Raft still needs during joint consensus. After a restart, that
+// voter's address may be unknown, so the transport tries all configured addresses. A wrong address is harmless, because the handshake
+// verifies the member ID.
 func (n *Node) addOutgoingVoter(id kv.MemberID) {
 	addrs := n.peerAddrs(kv.Member{ID: id})
 	isPeer := slices.ContainsFunc(n.transport.Peers(), func(p transport.PeerStatus) bool { return p.ID == uint64(id) })

@@ -53,13 +53,15 @@ func (n *Node) publishMember(ctx context.Context) error {
 	return nil
 }
 
-// publishEntry updates the entry of this member in the member list. In a copy of a cluster, it first pauses the scheduled backups.
+// publishEntry updates this member's entry in the member list. If this cluster was cloned from another cluster's volumes, publishEntry
+// first pauses the scheduled backups.
 func (n *Node) publishEntry(ctx context.Context) error {
 	entry := n.memberEntry()
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
 	pauseErr := n.Backups.PauseCopy(ctx)
 	if pauseErr != nil {
-		// Keep the peer addresses of the original. Until the pause is stored, only they show that this cluster is a copy.
+		// This cluster is a clone, and pausing its backups has failed. Leave the original cluster's peer addresses in the member list.
+		// Without them, the next attempt could not recognize the clone.
 		entry.PeerAddrs = n.listedAddrs(n.id)
 	}
 	return cmp.Or(n.updateEntry(ctx, entry), pauseErr)

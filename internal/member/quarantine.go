@@ -36,8 +36,8 @@ type difference struct {
 	// The quarantine ends when this member's state hash matches the majority's at this log index or a later one. 0 means that no
 	// difference is known.
 	index atomic.Uint64
-	// onlySaved is true if the member is quarantined only because member.json had the flag DataMismatch at the start. That flag does
-	// not prove that the data is wrong: a conflict with another cluster sets it too.
+	// onlySaved is true if the only reason for this member's quarantine is the flag DataMismatch, loaded from member.json. The member's
+	// data may still be correct, because a conflict with another cluster also sets that flag.
 	onlySaved atomic.Bool
 
 	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
@@ -45,11 +45,11 @@ type difference struct {
 	found    chan struct{} // wakes watchAlarms
 }
 
-// loadDifference resumes a quarantine after a restart, if the saved flag is set. The cluster's mismatch alarm cannot replace this flag:
-// the alarm may be applied late, or never be committed.
+// loadDifference quarantines the member again after a restart, if member.json records a data mismatch (saved is true). The mismatch
+// alarm is not enough, because it may be applied late or never.
 //
-// Any entry in the log may have caused the mismatch. So the quarantine lasts until the state hash matches the majority's at the current
-// end of the log, or later.
+// Any log entry may have caused the mismatch. So only a matching state hash at the current last log index, or later, ends the
+// quarantine.
 func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
 	if saved {
@@ -130,8 +130,8 @@ func (n *Node) updateQuarantine() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lostWrites := n.hasLostWrites()
-	// Look for evidence from the current run that this member's data differs from the majority's. The mismatch flag that an earlier run
-	// has saved in member.json does not count.
+	// A data mismatch with the majority counts as confirmed only if there is evidence since this process started. A mismatch flag in
+	// member.json from before the restart is not enough.
 	confirmed := d.reported || lostWrites || n.hasMismatchAlarm()
 	quarantined := n.service.quarantined.Load()
 	wasConfirmed := quarantined && !d.onlySaved.Load()
@@ -189,8 +189,9 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 	}
 }
 
-// endDifferenceAfterMatch ends the quarantine of this member as soon as its state hash matches that of the majority again. The member
-// compares the hashes itself. It cannot rely on the leader, because a new leader knows of the mismatch only if an alarm was committed.
+// endDifferenceAfterMatch ends the quarantine of this member as soon as its state hash matches the majority's again. The member
+// compares the hashes itself, because a new leader may not know about the quarantine. A new leader learns of it only through a
+// committed alarm.
 func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
 	d := &n.service.difference
 	var index uint64

@@ -13,13 +13,13 @@ const (
 	// jobOverhead is the number of bytes that a transaction may add to a queue job, to store the worker's name and why the job has
 	// failed.
 	jobOverhead = 4 << 10
-	// jobKeyCopies is used to estimate the total size of the keys in a queue worker's transaction. The estimate is jobKeyCopies times
-	// the length of the key that marks the job as claimed.
+	// jobKeyCopies estimates how many keys a queue worker's transaction contains. Each key is assumed to be as long as the key with
+	// which the worker claims the job.
 	jobKeyCopies = 16
 )
 
-// jobMemory returns how many bytes of memory a queue transaction needs until the next compaction. ok is false unless t claims, delays
-// or moves an existing job of a coord.Queue. Such transactions are accepted even at the memory limit, so that workers can still empty
+// jobMemory checks whether t claims, delays or moves an existing job of a coord.Queue. If so, it returns true, and the bytes of memory
+// that t needs until the next compaction. A member accepts such transactions even at its memory limit, so that workers can still empty
 // the queue.
 func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	comparesClaim := len(t.Compare) > 0 && bytes.Contains(t.Compare[0].Key, []byte(queuekey.Claims))
@@ -53,8 +53,8 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	return 0, false
 }
 
-// replacesClaim reports whether t only overwrites the claim key of a queue job. Such a transaction checks in its first comparison that
-// the key exists, and then puts that key.
+// replacesClaim reports whether t only overwrites the existing lock key of a queue job. The first comparison of t must check that a key
+// exists. The success branch must be a single put of that key.
 func replacesClaim(t *kv.Txn) bool {
 	held := &t.Compare[0]
 	exists := held.Target == kv.CompareCreate && held.Relation == kv.Equal && held.Number > 0

@@ -144,7 +144,8 @@ func (n *Node) linearizableView(ctx context.Context) (machine.View, error) {
 	return n.machine.ViewAs(n.Caller(ctx)), nil
 }
 
-// errReplaying matches [kv.ErrNoLeader], so that clients use another member, and /livez does not cause another restart.
+// errReplaying means that the member is still applying its log after a restart. It matches [kv.ErrNoLeader] for two reasons: clients
+// then try another member, and the liveness probe /livez does not trigger a restart.
 var errReplaying = withCause(kv.ErrNoLeader, kv.Errorf(kv.Unavailable, "this member has not yet applied its log after a restart"))
 
 // checkHasData returns an error until n has the data of its cluster. An incomplete state would report existing keys as missing.

@@ -20,9 +20,10 @@ type release string
 
 type releaseKey struct{}
 
-// WithRelease returns a context with which [Open] starts a member that connects only to the Kubernetes pods in the given DNS
-// domain. An empty domain has no effect. Package concord has no option for this, because only the Helm chart uses such
-// domains. With a domain, the caller must register a scheduler of backups after Open, unless the member is operator-managed.
+// WithRelease returns a context for [Open] that lets the member connect only to Kubernetes pods in the given DNS domain. An empty
+// domain has no effect. Only the Helm chart needs this, so it is not a public option.
+//
+// If a domain is set, register a backup scheduler after Open, unless [Config.OperatorManaged] is true.
 func WithRelease(ctx context.Context, domain string) context.Context {
 	return context.WithValue(ctx, releaseKey{}, release(domain))
 }
@@ -43,8 +44,10 @@ func (r release) ownAddr(addr string) string {
 // isForeign reports whether addr names a pod of another Helm release than r.
 func (r release) isForeign(addr string) bool { return r.ownAddr(addr) != addr }
 
-// isNewCopy reports whether most voters in the member list are pods of another Helm release. A minority does not count, because one
-// pod of a copy can start long after the others. The result is false in the chart's mode etcd, which has no scheduled backups.
+// isNewCopy reports whether this cluster was just cloned from the volumes of another Helm release. In a new clone, most voters are
+// still listed with addresses of that release. A few such addresses prove nothing, because one pod can start long after the others.
+//
+// In the chart's "etcd" mode, the result is false, because there are no scheduled backups to pause.
 func (n *Node) isNewCopy() bool {
 	if n.cfg.release == "" || n.cfg.OperatorManaged {
 		return false
@@ -62,9 +65,9 @@ func (n *Node) isNewCopy() bool {
 	return foreign > voters/2
 }
 
-// withOwnClientAddrs returns a copy of members in which all client addresses name pods of the Helm release r. After the
-// volumes were copied from another release, the member list still has the old addresses for each member that has not started
-// yet. Clients must not fail over to those addresses, because they belong to the other release.
+// withOwnClientAddrs returns a copy of the member list whose client addresses all point to pods of the Helm release r. This matters in
+// a cluster that was cloned from the volumes of another release. Members that have not started yet are still listed with their old
+// addresses. These would lead clients to the original cluster.
 func (r release) withOwnClientAddrs(members []kv.Member) []kv.Member {
 	members = slices.Clone(members)
 	for i := range members {
@@ -85,8 +88,8 @@ func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 
 // Follow yields the cluster's membership after each change.
 //
-// In Kubernetes, the data may have been copied from another Helm release, together with that release's client addresses. Follow
-// therefore rewrites the client addresses to point to this release.
+// In Kubernetes, this member's data may be a copy from another Helm installation. The stored client addresses then point to that
+// installation. Follow replaces them with the addresses in this installation.
 func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 	return func(yield func(kv.MembershipView) bool) {
 		for view := range n.Reporter.Follow(ctx) {

@@ -21,7 +21,8 @@ import (
 // ErrRemoved is the error of a member that has left the cluster or was removed from it.
 var ErrRemoved = kv.Errorf(kv.FailedPrecondition, "this member was permanently removed from the cluster")
 
-// errIncompleteRemoval means that a member is being removed, and continues to vote.
+// errIncompleteRemoval means that the removal of this member is not confirmed yet. The member must keep running, because the others may
+// still need its vote.
 var errIncompleteRemoval = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrUnavailable,
 	Message: "the outcome is unknown: no remaining member has confirmed that a majority has stored the removal; " +
@@ -197,8 +198,11 @@ func (n *Node) retire(ctx context.Context) error {
 	}
 }
 
-// refusalTimeouts is the number of election timeouts for which Leave repeats a refused request, if the caller has set no deadline. While
-// other members leave, a healthy voter can look failed for a moment. The limit lets an operator see a lasting cause quickly.
+// refusalTimeouts is how long [Node.Leave] retries if the cluster refuses the removal and the caller has set no deadline. The unit is
+// election timeouts.
+//
+// Retries help because a healthy voter can briefly look failed while other members leave. The time is short, so that the operator soon
+// sees a permanent error.
 const refusalTimeouts = 3
 
 // othersSeemToWork reports whether this member is connected to a majority of the other voters.

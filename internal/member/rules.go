@@ -45,10 +45,10 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op stores optional text for a queue job: a failure reason or a worker's name. A name is treated like a
-// reason, because a reason can later overwrite it.
+// storesReason reports whether op stores the reason why a queue job has failed. A worker's name counts too, because a reason can later
+// take its place.
 //
-// When the queue's quota is full, workers omit such text. They have only a small reserve of space, and need it to finish jobs.
+// Both texts are optional. Workers omit them when the queue has reached its quota, to leave the last space for finishing jobs.
 func storesReason(op kv.Op) bool {
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0

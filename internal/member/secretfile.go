@@ -82,8 +82,8 @@ func readSecretFile(path string) (string, error) {
 	return string(data), nil
 }
 
-// watchSecretFile reloads the secret file regularly. When the time secretGrace has passed after a change, it closes the
-// connections that still use a removed secret.
+// watchSecretFile regularly reloads the file with the cluster secrets. If a secret was removed, it closes the connections that use that
+// secret, after a delay of secretGrace.
 func (n *Node) watchSecretFile(ctx context.Context) {
 	tick := time.NewTicker(cmp.Or(n.cfg.Hooks.SecretPoll, secretPoll))
 	defer tick.Stop()

@@ -138,8 +138,9 @@ func (n *Node) followSettings(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()
 		if enable := n.machine.Settings().LeaderReads; enable != leaseEnabled {
-			// A read lease is a promise not to vote for some time, even after a restart. A flag in member.json must therefore be set
-			// whenever such a promise may exist. Set the flag before enabling read leases, and clear it only after disabling them.
+			// With read leases, a follower promises not to vote for some time. The flag ReadLease in member.json makes it keep this
+			// promise after a restart. So set the flag before enabling read leases, and clear the flag only after the last promise has
+			// expired.
 			if !enable {
 				n.replica.SetReadLease(false)
 				select { // an earlier promise is valid for an election timeout

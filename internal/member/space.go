@@ -15,7 +15,8 @@ import (
 // keyOverhead is an upper bound for the memory of a version of a key, without its name and its value.
 const keyOverhead = 512
 
-// errNoDescriptors does not match [kv.ErrNoSpace], because the advice for that error is to delete keys.
+// errNoDescriptors rejects a write because the process has run out of file descriptors. It deliberately does not match [kv.ErrNoSpace],
+// or users would be advised to delete keys.
 var errNoDescriptors = kv.WithNextStep(
 	kv.Errorf(kv.ResourceExhausted, "the process of this member has too many open files, so nothing was written"),
 	"close some files of the process, or raise its limit of open files (ulimit -n, LimitNOFILE)")
@@ -47,8 +48,9 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	})
 }
 
-// acceptsWhenFull reports whether a member that has reached its memory limit accepts the transaction t nevertheless. Queue workers must
-// write in order to empty a queue. Health checks and maintenance must write, because a dead instance would otherwise remain in service.
+// acceptsWhenFull reports whether to accept t although the member has reached its memory limit. Two kinds of writes can pass. Writes of
+// queue workers pass, so that queues can be emptied. Writes for health checks and service maintenance pass, so that dead service
+// instances stop getting traffic.
 func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool {
 	needed, isJob := n.jobMemory(t, size)
 	if isJob && n.memory.Borrow(needed) {
@@ -69,11 +71,13 @@ func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool 
 	return !unbounded && n.memory.FitsState(needed)
 }
 
-// maxMaintenanceBytes is enough for a value with the reasons of both a maintenance and a failed health check.
+// maxMaintenanceBytes limits the value that a client may write to disable a service instance while the member's memory is full. It
+// leaves room for two texts: why the instance is disabled, and why its health check has failed.
 const maxMaintenanceBytes = 2 << 10
 
-// isBoundedByInstances reports whether put writes one of the few small keys that exist per service instance or per member. The total size
-// of these keys is bounded, because a member at its memory limit registers no further instances.
+// isBoundedByInstances reports whether a write to the service registry is safe even at the memory limit. That holds for a few small
+// keys per service instance or member, such as the health status. These keys cannot grow without bound, because no new instances can
+// register at the limit.
 func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 	kind, ref := servicekey.Parse(string(put.Key))
 	if isCluster(ctx) {

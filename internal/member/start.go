@@ -98,7 +98,8 @@ func (s *startup) decideAndAct(ctx context.Context) error {
 // decideAfterDamage decides whether the member discards its data or refuses to start. The parameter err says why the Raft log or the
 // snapshots cannot be used. The result is never nil, because the start cannot continue in either case.
 func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err error) error {
-	// Update s.facts: since they were collected, the member has written member.json, and may have formed or joined a cluster.
+	// Refresh s.facts, which was collected earlier in the startup. In the meantime, the member has written member.json, and may have
+	// formed or joined a cluster.
 	s.facts.Identity = start.Valid
 	s.facts.File = id
 	s.facts.HasLog = true
@@ -141,8 +142,8 @@ func (s *startup) cause(state start.State) error {
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
 	case start.LostEntries:
-		// Do not wrap ErrLostEntries with %w here. Applications react to that error by restarting the member. [startup.refusal] wraps
-		// it later, but only if a restart can help.
+		// Use %v instead of %w, so that this error does not match ErrLostEntries. A match tells the application to restart the member.
+		// [startup.refusal] decides later whether a restart can help.
 		return n.dataLossError(fmt.Errorf("an earlier start has found that the %v, so this member must not vote again", ErrLostEntries))
 	}
 	return s.damageErr

@@ -72,7 +72,7 @@ func (n *Node) prepareStop() {
 	}
 }
 
-// stopCostsMajority reports whether running members will have no majority when this voter stops now.
+// stopCostsMajority reports whether stopping this voter now would leave the other running members without a majority.
 func (n *Node) stopCostsMajority(handover membership.Handover) bool {
 	if n.hasEnded() || !n.hasConnectedPeer() {
 		return false
@@ -111,7 +111,8 @@ func (n *Node) leaveOnClose() error {
 		return nil
 	}
 	if c := n.CountVoters(); c.HasVote && c.All == 1 {
-		// Members that stop at the same time need the last voter to commit and confirm their removal.
+		// This member is the last voter, and other members may be leaving right now. Keep running for a moment, to commit and confirm
+		// their removal.
 		time.Sleep(peercall.Unit(n.cfg.ElectionTimeout))
 		n.log.Info("this member is the last voter, so it stays in the cluster; its data directory has the data", "dir", n.cfg.Dir)
 		return nil

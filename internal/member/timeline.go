@@ -14,9 +14,9 @@ import (
 // maxTimelineTerms is the number of terms that a timeline retains.
 const maxTimelineTerms = 64
 
-// timeline answers questions such as "which revision was current five minutes ago?". The cluster time alone cannot tell, because it
-// stands still from the last entry of a Raft term until the next term. A timeline wraps the state machine, and measures these pauses
-// with the local clock.
+// timeline answers questions such as "which revision was current five minutes ago?". The timestamps in the Raft log (cluster time) are
+// not enough, because that clock pauses between two Raft terms. A timeline wraps the state machine, and measures these pauses with the
+// local clock.
 type timeline struct {
 	replica.Machine
 
@@ -38,8 +38,7 @@ type timeline struct {
 
 // termClock describes the cluster time during one term.
 type termClock struct {
-	// The fields start and revision are the cluster time and the store revision at the beginning of the term. They are taken just
-	// before this member first applies an entry in the term.
+	// These two fields hold the cluster time and the store revision just before this member applied its first entry of the Raft term.
 	start    kv.Time
 	revision kv.Revision
 	// offset is the local time minus the cluster time. It is measured from the timestamps of arriving log entries. Any delay of an
@@ -101,8 +100,8 @@ func (l *timeline) record(at replica.Position) {
 	}
 }
 
-// revisionAt returns the revision that was current at a past moment, or 0 if it is unknown or compacted. For "five minutes ago" in real
-// time, pass the current cluster time minus five minutes.
+// revisionAt returns the revision that was current at the time t, or 0 if that revision is unknown or compacted. t is relative to the
+// current cluster time: if t is five minutes less, it means five real minutes ago.
 func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	term, t, known := l.find(t)
 	rev := l.state.RevisionAt(t)

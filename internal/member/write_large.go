@@ -99,8 +99,8 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 // reserveUpload reserves memory for large values. If the history of old revisions leaves too little
 // free memory, reserveUpload first compacts the history.
 func (n *Node) reserveUpload(ctx context.Context, size int64) error {
-	// Measure the memory that a compaction can free. This must precede BeginUpload, because a concurrent compaction may run right after
-	// BeginUpload fails. A measurement at that point would find nothing to free, although there is room now.
+	// Measure how much memory a compaction can free, before trying BeginUpload. Measuring after a failed BeginUpload would race with
+	// other compactions. If one had just freed the memory, this function would find nothing to free, and wrongly give up.
 	retain := n.memory.MinHistory()
 	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
 	err := n.memory.BeginUpload(ctx, size)

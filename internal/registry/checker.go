@@ -38,11 +38,10 @@ const (
 	mostProbes          = 1024
 )
 
-// maxProbes returns how many health checks may run at once. Failing and healthy instances each have this limit, so that timeouts do not
-// delay the checks of healthy instances.
+// maxProbes returns how many health checks may run at once; each needs a file descriptor. The limit applies separately to healthy and
+// to failing service instances, so timeouts cannot delay the healthy ones.
 //
-// Each check needs a file descriptor. The minimum, fewestProbes, is always safe, because the server does not let clients use all
-// descriptors.
+// The result is at least fewestProbes. The server keeps enough descriptors free from clients for that many checks.
 func maxProbes() int {
 	return min(max(resources.DescriptorLimit()/descriptorsPerProbe, fewestProbes), mostProbes)
 }
@@ -331,9 +330,8 @@ type thresholds struct {
 	isNew               bool          // the instance has not been up yet, so one failure marks it as down
 }
 
-// setDisabled records whether the instance is disabled for maintenance. It is called after each health check. Downtime during
-// maintenance is expected, and must not count towards [service.Check.RemoveAfter]. So setDisabled resets t.downSince if the instance is
-// disabled now, or was at the previous check.
+// setDisabled records, after each health check, whether the service instance is in maintenance. An instance that is down for too long
+// is removed; see [service.Check.RemoveAfter]. Maintenance must not count as such downtime, so it resets t.downSince.
 func (t *thresholds) setDisabled(disabled bool) {
 	if disabled || t.disabled {
 		t.downSince = time.Now()
@@ -358,8 +356,8 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// Give a new service instance as much time before its removal as any other. It counts as down after one failed health check,
-		// whereas others get DownAfter checks. Add the time of the skipped checks to downSince, where the removal timer starts.
+		// A new service instance is marked as down after one failed check, instead of DownAfter checks. This must not make its removal
+		// happen sooner. So start the removal timer DownAfter-1 check intervals later.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}

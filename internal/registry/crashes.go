@@ -12,8 +12,8 @@ import (
 // a [servicekey.Crash] key. If the leader fails first, its successor can still write the key within this time.
 const expiryWindow = time.Minute
 
-// crashes tracks the service instances that have ended without deregistering. The leader stores a copy of each in a [servicekey.Crash]
-// key, and deletes it later.
+// crashes tracks the service instances that have ended without deregistering. The leader temporarily keeps the registration data of
+// each such instance in a [servicekey.Crash] key.
 type crashes struct {
 	unrecorded map[servicekey.Ref]expiry
 	stored     map[servicekey.Ref]crashKey
@@ -93,8 +93,8 @@ func (m *mirror) isRecent(e expiry) bool {
 	return time.Since(e.at) <= expiryWindow && e.revision > oldest
 }
 
-// markAllCrashes queues all crashed service instances for the supervisor loop, which creates or deletes their crash records in the
-// store. The caller holds m.mu.
+// markAllCrashes asks the [supervisor] to examine all crashed service instances. The supervisor then records new crashes in the store,
+// and deletes obsolete records. The caller holds m.mu.
 func (m *mirror) markAllCrashes() {
 	for ref := range m.crashes.unrecorded { // the order has no effect
 		mark(m.forSupervisor, ref)

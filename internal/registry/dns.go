@@ -33,9 +33,8 @@ const (
 	// reusePerInstance limits how often the DNS answer of a changing service is rebuilt. An answer with n instances is reused for at
 	// least n*reusePerInstance. Otherwise, a large service with frequent changes would need a new answer for every query.
 	reusePerInstance = 2 * time.Microsecond
-	// retainDelay applies when many instances of a service fail at once; see failureWindow. DNS then keeps returning the instances that
-	// were last healthy. The leader needs some time to store that list. Meanwhile, for up to retainDelay, each member uses its own
-	// list.
+	// retainDelay is how long a member waits for the leader to record a mass failure of service instances; see failureWindow.
+	// Meanwhile, the member's DNS answers keep the instances that it last saw healthy.
 	retainDelay = time.Second
 )
 
@@ -43,8 +42,8 @@ const (
 // service keys, if any, must also have been loaded into the in-memory mirror.
 func (d dnsSource) Initialized() bool {
 	status := d.member.Status()
-	// Each initial member creates log entry 1 on its own, so applying it does not prove that the member has joined the cluster. Wait
-	// for a later entry, unless the store already has keys, as after a restore.
+	// Log entry 1 does not prove that this member has joined the cluster, because each initial member creates it locally. So require a
+	// later entry, or a store that already has keys (for example, from a backup).
 	if status.Applied <= 1 && status.Revision <= 1 {
 		return false
 	}

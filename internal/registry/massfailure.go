@@ -16,8 +16,8 @@ import (
 const (
 	minInstances  = 5
 	failureWindow = 10 * time.Second
-	// retainTTL is how long clients still receive failed service instances after a mass failure. The limit is five minutes. The TTL is
-	// slightly shorter, because a key can expire late.
+	// retainTTL applies when most instances of a service fail at once. Clients still receive the failed instances for this time, which
+	// must not exceed five minutes. Ten seconds are subtracted because a key can expire late.
 	retainTTL = 5*time.Minute - 10*time.Second
 )
 
@@ -34,8 +34,8 @@ type failures struct {
 	byID  map[string]*failure // the entries of queue whose instances have not recovered
 
 	retained map[string]bool // the IDs of the keys of the kind servicekey.Retained
-	// deregistered contains the service instances that clients have removed on purpose. When many instances fail at once, the registry
-	// saves copies to keep them listed. The copies of deregistered instances must be deleted.
+	// deregistered contains the service instances that clients have removed on purpose. The registry must delete any saved copies of
+	// them. It saves such copies to keep instances listed when many fail at once.
 	deregistered map[string]bool
 }
 
@@ -91,14 +91,14 @@ func (s *serviceState) isMassFailure() bool {
 	if failed == 0 {
 		return false
 	}
-	// Use the number of healthy service instances at the last failure, if it was higher than now. Otherwise, deregistering healthy
-	// instances could make the failed ones a majority, which would look like a mass failure.
+	// A mass failure means that failed service instances outnumber healthy ones. Deregistering healthy instances must not trigger it.
+	// So count at least as many healthy instances as there were at the last failure.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }
 
-// isRetained reports whether clients still receive a failed service instance, or soon will again. The registry keeps failed instances
-// if most instances of a service fail at once. [service.Check.RemoveAfter] does not apply to them. The caller holds m.mu.
+// isRetained reports whether a failed service instance should stay listed for clients. This happens when most instances of a service
+// fail at once. [service.Check.RemoveAfter] does not remove such an instance. The caller holds m.mu.
 func (m *mirror) isRetained(ref servicekey.Ref) bool {
 	s := m.services[ref.Service]
 	return s != nil && (s.failures.retained[ref.ID] || s.failures.byID[ref.ID] != nil && s.isMassFailure())
@@ -111,23 +111,22 @@ func (m *mirror) forgetOld(s *serviceState) {
 	if !s.isMassFailure() {
 		return
 	}
-	// Also drop the failures that are old in cluster time. The local clock is not enough: while a restarted member replays its log, old
-	// failures seem to have just happened.
+	// Check the age of the failures again, now in cluster time. This matters while a restarted member replays its log: by the local
+	// clock, the replayed failures seem to have just happened.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(failureWindow.Milliseconds()))
 	s.failures.forget(func(f *failure) bool { return f.revision <= oldest })
 }
 
-// retention contains the writes that create or delete the saved copies of a service's instances. The copies keep failed instances
-// visible during a mass failure; see [service.Service.MassFailure].
+// retention contains the writes that create or delete copies of service instances. When most instances of a service fail at once,
+// clients keep receiving these copies; see [service.Service.MassFailure].
 type retention struct {
 	ops           []kv.Op
 	starts, ends  bool // whether the operations start or end a mass failure
 	failed, total int  // the numbers of instances when the mass failure starts
 }
 
-// planRetention handles a mass failure, in which most instances of a service fail at once. It returns puts that save copies of the
-// healthy and the recently failed instances, so that clients still find them. Once copies are no longer needed, it returns deletes for
-// them. m.mu must be held.
+// planRetention keeps the instances of a service visible to clients when most of them fail at once. It returns puts that save a copy of
+// each healthy or recently failed instance. When the copies are no longer needed, it returns deletes instead. The caller holds m.mu.
 func (m *mirror) planRetention(name string) (r retention) {
 	s := m.services[name]
 	if s == nil {
@@ -173,8 +172,8 @@ func (m *mirror) lastHealthy(name string) (all []service.Instance) {
 	return all
 }
 
-// forgetFailures forgets old failures of service instances. It also forgets each service that has no instances, no recent failures, and
-// no failed instances that clients still receive. m.mu must be held.
+// forgetFailures deletes the records of old failures of service instances. It also deletes a service from m.services if no instances
+// and no failure records remain. m.mu must be held.
 func (m *mirror) forgetFailures() {
 	for name, s := range m.services { // the order has no effect
 		m.forgetOld(s)

@@ -46,9 +46,11 @@ type Member interface {
 	LocalMembers() []kv.Member
 	// ListenAddrs returns the addresses on which the member listens for other members.
 	ListenAddrs() []string
-	// HasRegistryKeys reports whether a key under [servicekey.Root] exists, or was written since this member started. The answer can
-	// change when one of the returned channels is closed. The first channel signals the first write of such a key. The second signals
-	// that a snapshot has replaced the state.
+	// HasRegistryKeys reports whether the service registry is in use: a key under [servicekey.Root] exists, or was written since this
+	// member started.
+	//
+	// Ask again when a returned channel is closed. "written" is closed at the first write of such a key. "replaced" is closed when a
+	// snapshot replaces the state.
 	HasRegistryKeys() (exists bool, written, replaced <-chan struct{})
 	// IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
 	IsExpiry(kv.Revision) bool

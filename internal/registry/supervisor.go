@@ -14,9 +14,10 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// supervisor maintains the service registry on the leader. It writes the health state of service instances, and deletes obsolete keys.
-// It saves a copy of an instance that expires, or that fails together with most others of its service. The supervisor does not store
-// its progress, so a new leader examines all keys.
+// supervisor maintains the service registry on the leader. It writes the health states of service instances, and deletes obsolete keys.
+// It also records crashed instances, and the last healthy instances of a service that has mostly failed.
+//
+// Its progress is not stored, so a new leader examines all keys again.
 type supervisor struct {
 	member Member
 	mirror *mirror
@@ -100,8 +101,9 @@ func (s *supervisor) step(ctx context.Context) error {
 	return err
 }
 
-// retain stores copies of a service's instances when most of them fail at once, so that clients still receive them. It also deletes
-// copies that are no longer needed. The writes for all services are combined, because one network failure affects many services.
+// retain handles mass failures, in which most instances of a service fail at once. It stores the service's last healthy instances, so
+// that lookups still return them. It deletes these copies when they are no longer needed. The writes for all services are batched,
+// because one network failure affects many services.
 func (s *supervisor) retain(ctx context.Context, retentions map[string]retention) error {
 	var ops, puts []kv.Op
 	for _, r := range retentions { // the order has no effect
@@ -147,8 +149,8 @@ const (
 // of the last transaction.
 func (s *supervisor) write(ctx context.Context, ops []kv.Op) (rev kv.Revision, err error) {
 	limits := s.member.Limits().WithDefaults()
-	// Skip keys that are too long, because they would make the whole transaction fail. A health key
-	// is longer than its instance key, which can already have the maximum length.
+	// Skip keys that are too long, because they would make the whole transaction fail. This can happen if a service instance is
+	// registered under a key of the maximum length. The key for its health state is even longer.
 	ops = slices.DeleteFunc(ops, func(op kv.Op) bool {
 		_, err := limits.CheckTxn(&kv.Txn{Success: []kv.Op{op}})
 		return errors.Is(err, kv.ErrKeyTooLarge)

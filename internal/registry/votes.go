@@ -34,9 +34,8 @@ func parseVote(k kv.KeyValue) (v vote) {
 	return v
 }
 
-// assigned returns the IDs of the members that run the check of an instance. If a member joins or leaves, most
-// checks remain on their members. The algorithm is rendezvous hashing (Thaler and Ravishankar).
-// The caller holds m.mu.
+// assigned returns the IDs of the members that run the health check of a service instance. It uses rendezvous hashing (Thaler and
+// Ravishankar), so few checks move when a member joins or leaves. The caller holds m.mu.
 func (m *mirror) assigned(ref servicekey.Ref) []string {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(m.checkers)), func(id string) bool { return m.checkers[id].NoChecks })
 	if len(ids) <= checkersPerCheck {
@@ -146,8 +145,8 @@ func failingSince(current, next servicekey.HealthValue) int64 {
 	return current.Since
 }
 
-// putHealth returns the operation that stores the health check result of a service instance. It returns nil if the stored result is
-// equal and has a ModRevision >= since. For a disabled instance without a health check, pass a zero result.
+// putHealth returns the operation that stores the health check result of a service instance. It returns nil if the same result is
+// already stored, and was written at the given revision or later. For a disabled instance without a health check, pass a zero result.
 func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue, since kv.Revision) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
 	if c.maintenance.ModRevision != 0 {

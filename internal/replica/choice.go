@@ -136,8 +136,8 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// The snapshot's last entry is not in the log. Reject the snapshot if it contradicts the committed entries: either its index is
-	// already committed, or its term is lower than that of the last committed entry. Loading it would undo a disaster recovery and all
+	// The log does not contain the snapshot's last entry. This is valid only if that entry comes after all committed entries: it needs
+	// a higher index, and at least the same term. Reject any other snapshot, because loading it would undo a disaster recovery and all
 	// later writes.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
@@ -168,10 +168,9 @@ func (s Stored) checkLogEnd(c Choice) error {
 	case state.Commit > last:
 		return mismatch("the log ends at entry %d, but entry %d was committed", last, state.Commit)
 	case c.ReplacesLog && isOnlyVoter(s.ID, c.Snapshot):
-		// The log ends before the snapshot. A sole voter takes its snapshots itself, so its log must have lost entries.
+		// The log has lost entries: it ends before the snapshot, although a sole voter creates its snapshots from its own log.
 		//
-		// With several voters, this state is legal. A follower can crash after it stores the leader's snapshot, but before it resets
-		// its log.
+		// With several voters, this would be no error. A follower can store the leader's snapshot, and crash before it resets its log.
 		return mismatch("the log ends at entry %d, and lacks the last entry of this member's own snapshot %d", last, c.Snapshot.Index)
 	}
 	return nil

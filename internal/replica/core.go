@@ -227,9 +227,8 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// Commands forwarded by followers must not starve the leader's own commands. The number of uncommitted proposals is limited, and
-	// each commit frees capacity. Report commits now, so that the leader's commands get that capacity before [Core.Take] gives it to
-	// forwarded commands.
+	// The leader has a limited number of slots for uncommitted proposals. Free the slots of committed proposals now, so that the
+	// leader's own commands can use them. Otherwise, [Core.Take] could always give these slots to commands from followers.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}

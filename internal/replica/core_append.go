@@ -23,11 +23,10 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 	c.appends[m.GetTo()] = position
 }
 
-// appendAnswered processes a MsgAppResp. If the follower has accepted the last MsgApp, the leader forgets that message, so
-// omitRepeatedEntries allows its entries again.
+// appendAnswered processes a follower's MsgAppResp. The leader remembers its last MsgApp, to avoid sending the same entries twice; see
+// omitRepeatedEntries. It forgets that MsgApp once the follower accepts it.
 //
-// After a rejection, the leader still remembers the message. Otherwise, each repeated rejection would cause another copy of the
-// entries. Raft tries another log position anyway.
+// A rejection changes nothing. Otherwise, each repeated rejection would make the leader resend the entries.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
 	acceptsLastAppend := !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index

@@ -12,8 +12,8 @@ import (
 const (
 	// commitDelay is the longest time for which the leader delays a commit message (a MsgApp that carries only a new commit index).
 	commitDelay = 2 * time.Millisecond
-	// forwardingTime is how long the leader sends commit messages without delay after a follower has forwarded a read or a write. A
-	// delay would slow down the clients of that follower, because it needs the new commit index to respond to them.
+	// forwardingTime is how long the leader announces each new commit index immediately. This period starts when a follower forwards a
+	// read or a write. The follower needs the commit index before it can answer its client.
 	forwardingTime = 50 * time.Millisecond
 )
 
@@ -27,16 +27,16 @@ type commitMessages struct {
 	delayed []*raftpb.Message // at most one per follower
 	sendAt  int64             // time at which the delayed messages are sent, or 0
 
-	// These fields detect a client that sends each write right after the previous one has committed. lastCommit is the time of the last
-	// MsgApp that carried only a commit index. "sequential" is true if new entries followed it within commitDelay/2.
+	// These fields detect a client that waits for each write before it sends the next. lastCommit is when the leader last sent a MsgApp
+	// with only a new commit index. The field "sequential" is true if the next write came within commitDelay/2 after that message.
 	lastCommit int64
 	sequential bool
 	// forwardedUntil is the end of the forwardingTime.
 	forwardedUntil int64
 }
 
-// delayAppend delays the MsgApp m if m only carries a new commit index and another MsgApp is likely to follow soon. It reports whether
-// it has delayed m. In any case, it drops an earlier delayed message for the same follower, because m replaces that message.
+// delayAppend reports whether it has held back the MsgApp m. It does so if m only carries a new commit index, and another MsgApp will
+// probably follow soon. Each new MsgApp replaces the one held back for the same follower.
 func (c *Core) delayAppend(m *raftpb.Message) bool {
 	s := &c.commits
 	s.delayed = slices.DeleteFunc(s.delayed, func(old *raftpb.Message) bool { return old.GetTo() == m.GetTo() })

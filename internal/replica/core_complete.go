@@ -72,7 +72,7 @@ func (c *Core) isConfigurationStored() bool {
 	return !c.conf.isJoint() && uint64(c.conf.voters.CommittedIndex(storedCommits{c})) >= c.conf.index
 }
 
-// storedCommits implements quorum.AckedIndexer with the stored commit index of each voter.
+// storedCommits implements quorum.AckedIndexer. For each voter, it returns the commit index that this voter has saved on disk.
 type storedCommits struct{ c *Core }
 
 func (s storedCommits) AckedIndex(id uint64) (quorum.Index, bool) {

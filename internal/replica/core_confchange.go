@@ -180,9 +180,9 @@ func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote 
 	return voters, takesVote
 }
 
-// isConfirmed tests whether the cluster could still commit after the configuration change p. It proposes an empty log entry, and
-// reports whether a majority of the future voters has stored that entry. A new entry is needed because older acknowledgements would not
-// reveal a connection or disk that has just failed. A member that p adds has no log yet, and counts as if it had stored the entry.
+// isConfirmed reports whether the cluster could still commit after the configuration change p. As a test, it proposes an empty entry,
+// which a majority of the future voters must store. Only a new entry reveals a disk or connection that has just failed. Members that p
+// adds have no log yet, and always pass the test.
 func (c *Core) isConfirmed(p *changeProposal) bool {
 	voters, _ := c.votersAfter(p.change)
 	if c.options.UncheckedRemovals || slices.Equal(voters, c.conf.state.GetVoters()) {
@@ -217,8 +217,8 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// Ask the caller to retry if a majority of the future voters may be running. They may only need more time: after a start or an
-	// election, they must first open and test their connections.
+	// Ask the caller to retry if a majority of the new voter set may be running. These voters may be healthy, but not ready yet. After
+	// a start or an election, they need time to open and test their connections.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending

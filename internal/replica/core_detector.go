@@ -123,8 +123,7 @@ type contact struct{ at, realAt int64 }
 // lagMeter measures, as a duration, how far a member's acknowledged or applied index lags behind the commit index. A rising index alone
 // does not show that the member keeps up, because the commit index can rise faster.
 type lagMeter struct {
-	// target is the commit index that the member must reach next. targetAt is when this index was sampled. The next sample is taken
-	// only after the member has reached target.
+	// target was the commit index at the time targetAt. Both fields stay unchanged until the member has reached this index.
 	target   uint64
 	targetAt int64
 	// currentAsOf is a timestamp. The member is known to have caught up with all entries that were committed until then.
@@ -205,8 +204,8 @@ func (d *detector) faultOf(id uint64) Fault {
 	if !d.responds(id) {
 		return FaultSilent
 	}
-	// Use the fault that the member has reported about itself. The leader depends on this report, because an idle cluster writes no
-	// entries, so no missing acknowledgement would reveal a full disk.
+	// The member itself has reported a fault, such as a full disk. In an idle cluster, the leader could not detect this otherwise,
+	// because there are no writes that could fail.
 	if notice, ok := d.noticeOf(id); ok && notice.fault != NoFault {
 		return notice.fault
 	}
@@ -234,11 +233,10 @@ func (d *detector) responds(id uint64) bool {
 	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
 }
 
-// storesInTime reports whether a member keeps up with the log. Let T be two election timeouts ([workLimit]). The member must have
-// stored all entries that were committed T ago.
+// storesInTime reports whether a member stores committed entries within two election timeouts ([workLimit]). The member must also have
+// sent a message in the last two election timeouts.
 //
-// Also, its last message must be younger than T. This age includes any time in which the leader's process was suspended, because the
-// member may have stopped during that time.
+// The age of that message keeps growing while the leader's process is suspended, because the member could stop meanwhile.
 func (d *detector) storesInTime(id uint64) bool {
 	if id == d.id {
 		return true
@@ -290,15 +288,15 @@ func (d *detector) departureOf(id uint64) Departure {
 	}
 }
 
-// hasRecentMessage reports whether the given member has sent a message within the last election timeout. Time in which this process was
-// suspended counts too, because that member may have stopped during the suspension.
+// hasRecentMessage reports whether a message from the given member has arrived within the last election timeout. It uses a clock that
+// keeps running while this process is suspended, because the sender may have stopped meanwhile.
 func (d *detector) hasRecentMessage(id uint64) bool {
 	last, ok := d.contacts[id]
 	return ok && d.realNow-last.realAt < d.timeouts(1)
 }
 
-// silentFor returns the time since the last message from the given member. The result is capped at this member's time as leader,
-// because earlier messages went to the old leader. The cap is never less than one election timeout.
+// silentFor returns how long this leader has received no message from the given member. Time before the election does not count,
+// because the member then talked to the old leader. So the result is at most max(time as leader, one election timeout).
 func (d *detector) silentFor(id uint64) time.Duration {
 	silent := int64(math.MaxInt64)
 	if last, ok := d.contacts[id]; ok {
@@ -331,8 +329,8 @@ func (d *detector) isPresent(id uint64) bool {
 // isNewLeader reports whether this leader has had its role for less than an election timeout.
 func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
 
-// othersAreSlow reports whether the followers are so overloaded, for example by slow disks, that an election would only add load. This
-// is the case if at least one other voter is overloaded, and the healthy followers alone are no majority.
+// othersAreSlow reports whether the other voters are overloaded, for example by slow disks. An election would then only add load. The
+// result is true if at least one of them is overloaded, and the healthy ones cannot form a majority without this member.
 func (d *detector) othersAreSlow() bool {
 	busy, ready := 0, 0
 	for _, id := range d.roster.voters {

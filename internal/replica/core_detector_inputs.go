@@ -123,8 +123,8 @@ func (r *report) newerThan(old *report) bool {
 	return r.number > old.number
 }
 
-// wantsAck reports whether the leader should pass the next acknowledgement of a member to ackReceived. While the member keeps up with
-// the log, the detector needs only two acknowledgements per heartbeat interval.
+// wantsAck reports whether the failure detector needs to see the given follower's next acknowledgement; see ackReceived. For an
+// up-to-date follower, two acknowledgements per heartbeat interval are enough.
 func (d *detector) wantsAck(from uint64) bool {
 	p := d.peer(from)
 	isCurrent := d.now-p.stored.currentAsOf < int64(d.heartbeatInterval/2)

@@ -104,9 +104,9 @@ func (d *detector) margin(voters []uint64) int {
 	return largestClique(dependable, d.linked) - majority
 }
 
-// tolerance returns how many voters can fail without stopping commits; see [Peers.Tolerance]. It returns -1 if no majority stores
-// entries in time, or if this member makes no progress ([State.Stuck]). A joint configuration has two sets of voters, and the weaker
-// set decides.
+// tolerance returns how many more voters can fail before commits stop; see [Peers.Tolerance]. It returns -1 if no majority stores log
+// entries in time, or if this member is stuck ([State.Stuck]). During joint consensus, it returns the minimum for the old and the new
+// voters.
 func (d *detector) tolerance(stuck bool) int {
 	tolerance := len(d.roster.members)
 	storesEntries := func(id uint64) bool { return d.storesInTime(id) && d.faultOf(id) != FaultNoDirectory }
@@ -125,11 +125,11 @@ func (d *detector) tolerance(stuck bool) int {
 	return tolerance
 }
 
-// grade rates a voter as a possible leader; higher is better.
+// grade rates a voter as a possible leader; higher is better. The grade depends on the voter's health and on which other voters it can
+// reach.
 //
-// With up to seven voters, a best voter becomes the leader after at most two leadership transfers. To see why, take a majority whose
-// voters can all exchange large messages with each other. Each of them can also exchange large messages with a voter of the highest
-// grade.
+// With up to seven voters, two leadership transfers are enough to reach the highest grade. The reason is that each voter in a fully
+// connected majority can reach a voter with that grade.
 type grade int64
 
 const (

@@ -174,8 +174,8 @@ func (d *detector) isReceivingFromLeader(leader uint64) bool {
 	return leader != d.id && d.isReceiving(leader)
 }
 
-// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop. A member that only applies
-// entries too slowly (FaultApply) still has room, because that fault only delays writes.
+// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop. It ignores FaultApply,
+// because applying entries slowly only delays writes.
 func (d *detector) hasRoom(memoryScarce bool) bool {
 	fault := d.self.report.fault
 	storesEntries := fault == NoFault || fault == FaultApply
@@ -191,10 +191,10 @@ func (d *detector) externalFault() Fault { return d.self.externalFault }
 // isStuck returns [State.Stuck].
 func (d *detector) isStuck() bool { return !d.within(stuckLimit, d.self.appliedAt) }
 
-// nextProbes returns this member's next health messages: one for use between voters, and one for connections with a learner.
+// nextProbes builds two health messages: one to send between voters, and one to send to or from a learner.
 //
-// Both include the last reports of absent and stopping members, so that a future leader knows how long they have been gone. The first
-// also includes the reports of all voters, so that the leader hears of voters that it cannot reach.
+// Both relay the last known health of absent or stopping members. A future leader thus knows how long they have been gone. The first
+// also relays the health of all voters, in case the leader cannot reach one directly.
 func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
 	d.self.report.number++
 	size := probeBytes

@@ -17,9 +17,9 @@ const (
 	setbackMemory = 2 * maxPause // how long setbacks count; above maxPause, or a failing voter would return to firstPause
 )
 
-// setbacks counts how often a voter has lost the leadership or failed to take it over. The count keeps an unreliable voter from getting
-// the leadership back again and again, which would cost an election each time. All members keep these counts, so that the next leader
-// has them too.
+// setbacks counts how often a voter has lost the leadership or failed to take it over. Without this count, an unreliable voter could be
+// made leader again and again, at the cost of an election each time. Every member keeps count, because any of them may become the next
+// leader.
 type setbacks struct {
 	count  int64
 	lastAt int64
@@ -41,8 +41,8 @@ func (d *detector) recentSetbacks(id uint64) setbacks {
 }
 
 // remainingPause returns how long the leader must still wait before a non-urgent leadership transfer to the given voter; see
-// [Standing.Pause]. Each new leader starts this wait from the beginning. Otherwise, in an overloaded cluster, each leader would look
-// slow and hand over at once.
+// [Standing.Pause]. The wait restarts with each new leader. This keeps an overloaded cluster, in which every leader looks slow, from
+// changing leaders constantly.
 func (d *detector) remainingPause(id uint64) time.Duration {
 	s := d.recentSetbacks(id)
 	pause := backoff.Doubled(firstPause*d.electionTimeout, s.count, maxPause*d.electionTimeout)

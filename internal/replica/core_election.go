@@ -13,14 +13,14 @@ import (
 type election struct {
 	random uint64 // state of the random number generator
 
-	// timeout is the randomized election timeout: 1 to 2 times ElectionTimeout. It is measured from
-	// timerStart, which is the time of the last contact with a leader, or of the last change of the
-	// term or role. Both use the clock Core.runTime.
+	// The election timer expires at timerStart + timeout, on the clock Core.runTime. The timeout is random, between 1 and 2 times
+	// ElectionTimeout. The timer restarts at each contact with a leader, and when this member's term or role changes.
 	timeout, timerStart int64
 
-	// campaignAt is the time of a planned early campaign, which starts before the election timeout
-	// expires. It is 0 if no early campaign is planned or if a leader is known. The field attempts
-	// counts the early campaigns. The interval between them doubles, up to the election timeout.
+	// campaignAt is when this member plans to start an election early, before the election timeout expires. It is 0 if there is no such
+	// plan, or if a leader is known.
+	//
+	// The field "attempts" counts these early elections. Each attempt doubles the wait, up to the election timeout.
 	campaignAt int64
 	attempts   int
 
@@ -43,9 +43,8 @@ type election struct {
 	noVoteUntil int64
 }
 
-// startElections plans the first campaign. If this member is the only voter, it campaigns at once.
-// If there are several voters, they campaign one after the other, within a few heartbeat intervals.
-// A campaign starts with a pre-vote, so it has no effect if the cluster has a leader.
+// startElections schedules this member's first election attempt after its start. A sole voter tries at once. Several voters try one
+// after the other, within a few heartbeat intervals. Each attempt begins with a pre-vote, so it does not disturb an existing leader.
 func (c *Core) startElections(seed uint64) {
 	c.election.random = seed
 	c.election.leaderlessSince = c.now
@@ -287,9 +286,11 @@ func (c *Core) receiveTransfer(m transferMessage) {
 // campaignTransfer is the value of Message.Context with which the raft library marks the vote requests of a leadership transfer.
 const campaignTransfer = "CampaignTransfer"
 
-// mayVote reports whether to process the vote request m, which has a higher term. The raft library
-// ignores vote requests while it knows a leader. mayVote therefore makes raft forget the leader if
-// the leader has timed out, or if the leader itself has sent m.
+// mayVote reports whether to process the vote request m, which has a higher term. It returns false if a vote could break a leader's
+// read lease.
+//
+// The raft library ignores vote requests while it knows a leader. So mayVote makes raft forget a leader that has timed out, or that is
+// itself asking for votes.
 func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease

@@ -41,8 +41,8 @@ func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	isCancellation := m.count == 0 && m.stream >= next
 	followsGap := m.count > 0 && m.stream > next
 	isQuestion := m.stream == 0
-	// Normally the leader tells a follower if forwarded commands are missing. Do not do so if the leader has dropped them because its
-	// queue is full. The follower would resend them, and the leader would drop them again, endlessly.
+	// Ask the follower to resend missing commands, unless this leader's queue is full. With a full queue, the leader would drop the
+	// resent commands and ask again, in an endless loop.
 	reportsGap := followsGap && !f.full
 	switch {
 	case isExpectedGroup:

@@ -11,14 +11,15 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet applied, oldest first. All batches in
-// groups[:sent] went to the leader of one term, which may be this member. Batches are applied in order: if a leader change loses one,
-// it also loses all that were sent after it.
+// groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet applied, oldest first. All of
+// groups[:sent] were sent in the same term.
+//
+// Batches are applied in order. If one is lost in a leader change, all batches sent after it are lost too.
 type groupQueue struct {
 	groups []*Group
 	sent   int
-	// Each group of commands that is forwarded to a leader gets the next "stream number".
-	// lastStream is the last such number that was sent to the leader of the term streamTerm.
+	// A follower numbers the batches of commands that it forwards to the leader, from 1 in each term. lastStream is the last number
+	// used, and streamTerm is the term in which it was used.
 	lastStream, streamTerm uint64
 	resendAt               int64  // when to ask the leader which group it expects
 	lastSeq                uint64 // sequence of the last accepted group
@@ -88,9 +89,10 @@ func (c *Core) removeAppliedGroups(seqs []uint64) {
 	}
 }
 
-// requeueLostGroups resends the commands that a leader change has lost. Call it after applying an entry of the given term. At that
-// point, unapplied commands that were sent in an earlier term can no longer be committed. Commands that are valid only in an earlier
-// term ([Group.RequiredTerm]) fail instead.
+// requeueLostGroups queues commands again that were lost in a leader change. Call it after applying an entry of the given term. That
+// entry proves that unapplied commands from earlier terms will never be committed.
+//
+// A command that requires an earlier term ([Group.RequiredTerm]) is not queued again, but fails with ErrNotLeader.
 func (c *Core) requeueLostGroups(term uint64) {
 	q := &c.queue
 	if q.sent == 0 || q.groups[0].sentTerm >= term {
@@ -111,8 +113,8 @@ func (c *Core) requeueLostGroups(term uint64) {
 	c.failOldUnsentGroups()
 }
 
-// abandonSentGroups fails all commands that were sent to a leader. It is called when this member can no longer learn their results:
-// after it has installed a snapshot, or when they are too old to be sent again.
+// abandonSentGroups fails all pending commands that were already sent to a leader. Call it when this member can no longer learn their
+// results. That happens when the member installs a snapshot, or when lost commands are too old to resend.
 func (c *Core) abandonSentGroups() {
 	q := &c.queue
 	for _, g := range q.groups[:q.sent] {
@@ -207,9 +209,9 @@ func (c *Core) checkForwardedGroups() {
 	c.sendPayload(c.state.Leader, transport.Append, question.encode())
 }
 
-// receiveForwardStatus resends forwarded commands that have not reached the leader. The leader's message names the next batch ([Group])
-// that it expects. This follower resends that batch and all later ones. It first tells the leader to skip any batches that can no
-// longer be resent.
+// receiveForwardStatus resends commands that this follower has forwarded, but that the leader has not received. Commands are forwarded
+// in numbered batches, and m says which batch the leader expects next. If the follower has already given up on that batch, it tells the
+// leader to skip ahead.
 func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	isCurrent := from == c.state.Leader && m.term == c.state.Term && m.incarnation == c.incarnation
 	if !isCurrent || c.awaitingOldTerm() {

@@ -104,9 +104,10 @@ func (c *Core) checkLeadership() {
 	}
 }
 
-// updateTenure maintains the timer that detects a leader that cannot commit. Each commit resets the timer. It is also reset while there
-// is nothing to commit, or while the leader waits for its disk or for slow voters. In addition, updateTenure records a failed
-// leadership transfer.
+// updateTenure records when this leader last made progress, so that a stuck leader can be detected. A commit counts as progress. So
+// does being idle, or waiting for the local disk or for slow voters.
+//
+// updateTenure also records a failed leadership transfer.
 func (c *Core) updateTenure() {
 	t := &c.tenure
 	hasCommitted := c.state.Commit != t.commit
@@ -130,8 +131,7 @@ func (c *Core) hasLocalFault() bool { return c.detector.externalFault() != NoFau
 
 // isOutranked reports whether another voter is healthier than this member, and so would be a better leader; see [grade].
 //
-// If the other voters are slow too, the whole cluster may just be overloaded. The result is then false, unless this member has a fault
-// that load cannot explain.
+// It returns false if the whole cluster seems overloaded: the other voters are slow too, and this member has no local fault.
 func (c *Core) isOutranked() bool {
 	own := c.detector.gradeOf(c.id)
 	mayBeLoad := !c.hasLocalFault() && c.detector.othersAreSlow()

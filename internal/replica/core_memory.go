@@ -24,8 +24,8 @@ type Memory struct {
 	Size, Limit int64
 	// Full means that the member accepts no more data. Scarce means that it is full, or nearly so.
 	Full, Scarce bool
-	// Room and MaxSize are two limits for the size of the state machine, in bytes. Above Room, the member's memory counts as nearly
-	// full. Sizes up to MaxSize are safe for a short time.
+	// Room is the state machine size above which the member's memory counts as nearly full. MaxSize is the largest size that is safe
+	// for a short time. Both are in bytes.
 	Room, MaxSize int64
 }
 
@@ -44,8 +44,8 @@ func (s *State) hasRoomWithout(id uint64) bool {
 	return suffices(s.confState.GetVoters())
 }
 
-// fittingInterval is a duration in election timeouts. The leader takes new snapshots to help a member that is paused for lack of
-// memory. It does so at most once per fittingInterval for each such member.
+// fittingInterval is the minimum time between two snapshots that the leader takes for the same follower, in election timeouts. It
+// applies if the follower has run out of memory, and needs a snapshot that is small enough to load.
 const fittingInterval = 10
 
 type memoryState struct {
@@ -62,8 +62,8 @@ type memoryState struct {
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// snapshotFrom keeps the leader from sending old snapshots, which may be too large for the peer's memory. A snapshot must have at
-	// least this index. The value is 0 until the leader requests a fresh snapshot for the peer.
+	// snapshotFrom is the lowest index of a snapshot that the leader may send to a peer that is out of memory. Older snapshots may be
+	// too large. It is 0 until the leader decides to take a new snapshot for this peer.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -75,10 +75,10 @@ func (c *Core) setMemory(m Memory) {
 	c.memory.Memory = m
 }
 
-// snapshotRefused pauses this member ([State.Paused]) after it has refused a snapshot that exceeds its memory limit. Otherwise the
-// leader would keep sending that snapshot, even after the state has shrunk.
+// snapshotRefused handles a snapshot that is too large for this member's memory. It sets [State.Paused], so that the leader stops
+// resending that snapshot and later sends a smaller one.
 //
-// The member does not pause if the leader announces no state size. Such a leader runs an older version, and would never send a smaller
+// It does nothing if the leader does not report its data size. Such a leader runs an older Concord version, which never sends a smaller
 // snapshot.
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
@@ -91,9 +91,8 @@ func (c *Core) snapshotRefused(size int64) {
 	c.detector.checkSoon()
 }
 
-// snapshotMeasured updates the estimate of the memory needed to load the newest snapshot. The first estimate can be too high, because
-// it may count compacted data that was not freed yet. Without the update, a follower with little memory would wait for a smaller
-// snapshot. In an idle cluster, it would wait forever.
+// snapshotMeasured records how much memory is needed to load the newest snapshot. The measured value replaces an estimate, which may
+// have counted compacted data. An estimate that is too high could keep a follower with little memory from ever receiving the snapshot.
 func (c *Core) snapshotMeasured(s SnapshotInfo) {
 	if s.Index == c.storage.snapshot.Index {
 		c.storage.snapshot.Memory = s.Memory
@@ -121,8 +120,8 @@ func (c *Core) announcedMemory() uint64 {
 	return uint64(max(c.memory.Size, 1))
 }
 
-// recordMemory stores the number of bytes that another member has reported; see announcedMemory. Normally this is the size of its
-// state. A member that is paused for lack of memory reports its available memory instead. Older versions of Concord send 0.
+// recordMemory stores the memory report of another member. Normally, m.memory is the size of that member's replicated state, in bytes.
+// If that member is paused for lack of memory, m.memory is its available memory instead. Older versions of Concord send 0.
 func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	p := c.peer(from)
 	size := int64(min(m.memory, maxNumber))
@@ -228,8 +227,8 @@ func (c *Core) commitsWithoutPaused() bool {
 	return isNewLeader || c.isMajority(storesWithoutPause)
 }
 
-// withhold reports whether the outgoing message m must be dropped. A member that is paused for lack of memory gets no entries or
-// snapshots. Raft sends them again later. The exception is a paused voter that the leader needs in order to commit.
+// withhold reports whether to drop the outgoing message m because its receiver is out of memory. Only entries and snapshots are
+// dropped; Raft resends them later. Nothing is dropped if the leader needs the receiver for a majority.
 func (c *Core) withhold(m *raftpb.Message) bool {
 	to := m.GetTo()
 	isSnapshot := m.GetType() == raftpb.MsgSnap
@@ -266,10 +265,10 @@ func (c *Core) checkPausedPeers() {
 	}
 }
 
-// sendFittingSnapshot helps a member that has run out of memory to catch up. Once the state is small enough for that member, the leader
-// takes a new snapshot and sends it. Older snapshots could be too large.
+// sendFittingSnapshot lets a follower catch up after it has run out of memory. The leader waits until the data has shrunk enough, and
+// then takes and sends a new snapshot.
 //
-// The leader marks the snapshot as small enough by setting the field Index of the MsgSnap, which raft does not use.
+// A non-zero Index in the MsgSnap tells the follower that the snapshot fits. The raft library does not use that field.
 func (c *Core) sendFittingSnapshot(id uint64) {
 	p := c.peer(id)
 	s := c.storage.snapshot
@@ -337,8 +336,9 @@ func (c *Core) dropWaitingTasks() {
 	c.tasks.waiting = nil
 }
 
-// skipTo installs a received snapshot whose last entry is already in the log. The raft library would ignore such a snapshot, so skipTo
-// restarts the raft node from the updated storage. Log entries after the snapshot are kept, because this member has acknowledged them.
+// skipTo installs a snapshot from the leader, although the local log already contains the snapshot's last entry. The raft library would
+// ignore such a snapshot. So skipTo updates the storage itself, and restarts the raft node. Later log entries are kept, because this
+// member has acknowledged them.
 func (c *Core) skipTo(s SnapshotInfo) {
 	c.tasks.waiting = nil
 	c.useSnapshot(s)

@@ -31,8 +31,8 @@ type Peers struct {
 // Peer is the state of another member, as known to the leader.
 type Peer struct {
 	ID uint64
-	// SilentFor is the time since the leader last received a message from the peer. It excludes time in which the leader's process was
-	// suspended. It is capped at the time since the leader's election, or at one election timeout if that is longer.
+	// SilentFor is the time since the leader last received a message from the peer. Time during which the leader's process was
+	// suspended does not count. The value is at most max(time as leader, election timeout).
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
@@ -41,8 +41,8 @@ type Peer struct {
 	// Fault is NoFault if the member works. FailedFor is the time since this leader last saw the member work.
 	Fault     Fault
 	FailedFor time.Duration
-	// AbsentFor is the age of the member's latest health report, or 0 if none is known. The report may have been forwarded by another
-	// member, so it can be older than this leader's term.
+	// AbsentFor is the age of the member's latest health report, or 0 if none is known. Members forward each other's reports, so this
+	// leader can know a report from before its election.
 	AbsentFor time.Duration
 	Departure Departure
 	// Unlinked lists the working voters to which this member has a broken link: large messages are lost in at least one direction. It
@@ -134,8 +134,8 @@ type peerState struct {
 	memory       peerMemory
 }
 
-// peer returns the entry of c.peers for another member, and creates it if necessary. If the failure detector refuses to track the
-// member, the new entry is returned but not stored. This limits the size of c.peers.
+// peer returns the state of another member, and creates it if necessary. To limit memory use, a new state is not stored in c.peers once
+// the limit maxPeers is reached.
 func (c *Core) peer(id uint64) *peerState {
 	if p := c.peers[id]; p != nil {
 		return p

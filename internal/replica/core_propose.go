@@ -35,8 +35,8 @@ const largeEntry = 64 << 10
 
 // allows reports whether the waiting commands may be proposed as a new log entry now. inProgress is the number of uncommitted entries.
 //
-// A small batch waits until all entries are committed, because one large entry costs less than two small ones. For a large batch, the
-// limit is two uncommitted entries. On slow disks the limit is four, which gave more throughput in measurements.
+// A small batch waits until inProgress is 0, because one large entry is cheaper than two small ones. A large batch needs only
+// inProgress < 2. On slow disks it needs inProgress < 4, which gave more throughput in benchmarks.
 func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool {
 	if inProgress == 0 {
 		return true
@@ -165,7 +165,8 @@ func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 	}
 }
 
-// ownEntryAppended processes an entry that this leader has created in its term.
+// ownEntryAppended is called when this leader has appended a new entry to its log. It updates the leader's tracking of uncommitted
+// entries and configuration changes.
 func (c *Core) ownEntryAppended(e *raftpb.Entry) {
 	c.termStart = min(c.termStart, e.GetIndex())
 	if p := c.conf.proposal; p != nil && p.testIndex == 0 {

@@ -78,8 +78,8 @@ func (c *Core) successor() (best uint64, standing Standing) {
 	return best, standing
 }
 
-// observeLeader detects a change of the leader. It counts the change as a failure of the previous leader (see [setbacks]), unless that
-// member has announced that it will shut down or leave the cluster.
+// observeLeader records a failure of the previous leader whenever the leader changes; see [setbacks]. It records nothing if the
+// previous leader had announced its shutdown or removal.
 func (c *Core) observeLeader() {
 	previous, current := c.election.lastLeader, c.state.Leader
 	if current == raft.None || current == previous {

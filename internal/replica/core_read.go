@@ -17,8 +17,8 @@ type readRequest struct {
 	sent    bool
 	attempt uint64
 	sentAt  int64
-	// ReadIndex attempts have increasing numbers, and this is the number of the read's first attempt. A response to that attempt or to
-	// any later one is valid for the read.
+	// This field is the sequence number of the first ReadIndex request that was sent for this read. Retries have higher numbers. Any
+	// response with this number or a higher one can serve the read.
 	first uint64
 
 	// waitingForCommit contains read requests of followers that this leader can answer after it has

@@ -33,8 +33,8 @@ const maxReceived = 8
 
 // beginSnapshotIfDue reports whether the caller must take a snapshot now. If so, it marks the snapshot as in progress.
 //
-// A removed member takes no snapshots, because a snapshot would make its removal durable. After a restart, it could then no longer
-// replicate its entries, although it may hold their only copy. See logWrites.storableCommit.
+// A removed member takes no snapshots. It may hold the only copy of some log entries, and must be able to replicate them after a
+// restart. A snapshot that contains the removal would prevent this; see logWrites.storableCommit.
 func (c *Core) beginSnapshotIfDue() bool {
 	s := &c.snapshots
 	if s.taking || c.writes.removal != 0 {
@@ -52,9 +52,8 @@ func (c *Core) beginSnapshotIfDue() bool {
 	return true
 }
 
-// snapshotCreated writes to the log that this member has taken the snapshot s. When
-// this write is durable, old log entries can be removed. The snapshot is ignored if the
-// log was, or will be, replaced by a newer snapshot from the leader.
+// snapshotCreated records the new local snapshot s in the Raft log. Once this record is durable, old log entries can be removed. It
+// ignores s if a newer snapshot from the leader is installed, or is being installed.
 func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	c.snapshots.taking = false
 	if s.Index == 0 { // no snapshot was taken
@@ -79,8 +78,8 @@ func (c *Core) snapshotFailed() {
 	c.snapshotsRemoved(c.snapshots.oldest)
 }
 
-// snapshotsRemoved is called after the snapshots before the given index were deleted. It drops the log entries that only they needed. c
-// may not know the newest snapshot yet, so it never truncates beyond the one that it knows.
+// snapshotsRemoved truncates the Raft log after all snapshots older than the given index were deleted. It always keeps the entries
+// after c.storage.snapshot, even if a newer snapshot is already on disk.
 func (c *Core) snapshotsRemoved(index uint64) {
 	c.snapshots.oldest = max(c.snapshots.oldest, min(index, c.storage.snapshot.Index))
 	if !slices.ContainsFunc(c.writes.pending, func(w pendingWrite) bool { return w.truncates }) {
@@ -258,8 +257,8 @@ func (c *Core) readdressSnapshot() {
 
 // isInstalling reports whether this member is still installing a snapshot, and must therefore reject a new one.
 //
-// An installation has two steps: recording the snapshot in the log, and loading it into the state machine. If the member is out of
-// memory, only the first step counts. That member may need a newer, smaller snapshot.
+// It returns false if the snapshot is recorded in the log, but cannot be loaded for lack of memory. The member can then accept a newer
+// snapshot, which may be smaller.
 func (c *Core) isInstalling() bool {
 	waitsForMachine := c.state.Applied < c.storage.snapshot.Index && !c.state.Paused
 	return c.snapshots.offered != nil || c.writes.installsSnapshot(1) || waitsForMachine

@@ -114,7 +114,7 @@ func (c *Core) taskDone(done *Applied) {
 	}
 }
 
-// entriesApplied processes the result of a task with entries.
+// entriesApplied updates c after the state machine has applied the log entries in task.Entries.
 func (c *Core) entriesApplied(task Task, done *Applied) {
 	last := task.Entries[len(task.Entries)-1]
 	if done.Index != last.GetIndex() {

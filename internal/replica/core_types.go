@@ -21,8 +21,8 @@ const (
 	InputTick InputKind = iota
 	// InputMessage: Payload was received from Peer. Do not modify Payload afterwards.
 	InputMessage
-	// InputPropose: Group contains commands that were proposed on this member. Send this input only
-	// if [Core.ReadyForGroup] returns true or Group.RequiredTerm is set.
+	// InputPropose submits the commands in Input.Group, which were proposed on this member. Send this input only if
+	// [Core.ReadyForGroup] returns true, or if Input.Group.RequiredTerm is set.
 	InputPropose
 	// InputWritten: the log writes up to number Seq are durable. Writes must be reported in order.
 	InputWritten
@@ -45,8 +45,8 @@ const (
 	InputTakeSnapshot
 	// InputUnreachable: a message to Peer was dropped.
 	InputUnreachable
-	// InputSnapshotCreated: Snapshot was taken on this member, and is durable and verified. Index
-	// is the index of the oldest snapshot on disk. If Snapshot.Index is 0, no snapshot was created.
+	// InputSnapshotCreated reports that this member has taken the snapshot Input.Snapshot, which is durable and verified. If
+	// Input.Snapshot.Index is 0, no snapshot was created. Input.Index is the index of the oldest snapshot on disk.
 	InputSnapshotCreated
 	// InputSnapshotsRemoved: all snapshots before Index were removed from the disk.
 	InputSnapshotsRemoved
@@ -85,8 +85,8 @@ type Input struct {
 	// Now is the monotonic time in nanoseconds, including the time in which the
 	// computer was suspended. It must not decrease.
 	Now int64
-	// Wall is the wall-clock time in Unix milliseconds. A leader writes it into the entries that it proposes. It must be 0 unless all
-	// members support that entry format. Only InputTick uses it.
+	// Wall is the wall-clock time in Unix milliseconds; only InputTick uses it. A leader stores it in new log entries. It must be 0
+	// unless all members can decode entries that contain a wall-clock time.
 	Wall     int64
 	Peer     uint64
 	ID       uint64
@@ -294,9 +294,8 @@ type State struct {
 	// NeededPaused identifies a voter that is paused for lack of memory. It is set only if this leader has no quorum without the paused
 	// voters. Otherwise it is 0.
 	NeededPaused uint64
-	// PausedRoom is the largest [Memory.Room] among the paused voters, in bytes. A voter pauses (stops applying entries) when it runs
-	// out of memory. Its room is the size of the largest state that it can hold. PausedRoom is 0 if no voter is paused, or if this
-	// member is not the leader.
+	// PausedRoom describes the voters that have stopped applying entries for lack of memory. It is the size in bytes of the largest
+	// state that any of them could hold; see [Memory.Room]. It is 0 if there is no such voter, or if this member is not the leader.
 	PausedRoom int64
 	// LostIndex is the index of an entry that this member has committed, but that a later leader does not have. Normally there is no
 	// such entry, and LostIndex is 0.
@@ -317,11 +316,10 @@ func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// FailedAsLeader reports whether this member would be a poor leader: its disk is stalled, or it has recently lost the leadership. Pass
-// the current time, as in Input.Now.
+// FailedAsLeader reports whether this member's disk is stalled, or the member has recently lost the leadership. It would then be a poor
+// leader. The argument uses the clock of Input.Now.
 //
-// Each member must answer this for itself. A leader that has just started, or runs an older Concord version, may not know about earlier
-// leaders' failures.
+// Each member tracks this itself, because a restarted leader or an older Concord version may not know of past failures.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.

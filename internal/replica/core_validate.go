@@ -36,9 +36,9 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Call appendAnswered before validating the response, so that the leader always resumes sending entries. checkMessage rejects the
-	// response of a follower whose log is longer than the leader's. But that follower needs further entries to detect that the logs
-	// differ; see checkCommitted.
+	// Record the acknowledgement even if checkMessage rejects it below, so that the leader keeps sending entries. Such a rejection
+	// occurs if the follower's log is longer than the leader's. That follower needs more entries to notice that the two logs conflict;
+	// see checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}

@@ -44,7 +44,8 @@ func (c *Core) findNextTick() int64 {
 	return next
 }
 
-// nextPeriodicTick returns the time of the next tick that an idle member needs, or 0.
+// nextPeriodicTick returns when an idle member must next wake up, for example to send a heartbeat. It returns 0 if no wake-up is
+// needed.
 func (c *Core) nextPeriodicTick() int64 {
 	tick, heartbeat := int64(c.options.TickInterval), int64(c.options.HeartbeatInterval)
 	if c.isRemoved() && c.state.Leader == raft.None {
@@ -56,8 +57,8 @@ func (c *Core) nextPeriodicTick() int64 {
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}
-	// Time in which the process was suspended must not count towards the election timeout. A suspension shows only as a late tick, so
-	// one that ends before the next tick goes unnoticed. To keep this error small, tick at least every two heartbeat intervals.
+	// Tick at least every two heartbeat intervals, even if the election timeout is further away. Only a late tick reveals that the
+	// process was suspended. Suspensions must be detected, because they must not count towards the election timeout.
 	left := c.election.timeout - (c.runTime() - c.election.timerStart)
 	return c.now + min(max(left, tick), 2*heartbeat)
 }
@@ -71,8 +72,9 @@ func (c *Core) hasShortTimer() bool {
 	return leaderMayChange || hasWork
 }
 
-// isRemoved reports whether this member has applied its own removal from the cluster. A removed member does not wait for a leader. The
-// removal is never marked as committed on this member's disk; logWrites.storableCommit explains why.
+// isRemoved reports whether this member has applied its own removal from the cluster. If so, it no longer waits for a leader.
+//
+// The commit index on disk never includes the removal; see logWrites.storableCommit.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 
 func (c *Core) heartbeatTicks() int {

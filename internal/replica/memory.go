@@ -11,8 +11,8 @@ func (r *Replica) SetMemory(m Memory) {
 // checkSnapshotSize rejects a snapshot from the leader that exceeds this member's memory limit. The member could not restart with such
 // a snapshot.
 //
-// There is one exception, for a member that has already stopped applying entries for lack of memory. It accepts the snapshot if too few
-// other voters have free space to form a majority.
+// The snapshot is still accepted if two conditions hold. This member is already paused for lack of memory. And the cluster needs it,
+// because too few other voters have room to form a majority.
 func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 	s := r.state.Load()
 	limit := r.memoryLimit.Load()
@@ -29,6 +29,5 @@ func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 // Paused returns [State.Paused].
 func (r *Replica) Paused() bool { return r.state.Load().Paused }
 
-// HasRoomWithout reports whether the cluster can store more data without the member id. Enough other voters to form a quorum must be
-// known to have free memory and disk space.
+// HasRoomWithout reports whether a quorum of voters is known to have free memory and disk space. The given member is not counted.
 func (r *Replica) HasRoomWithout(id uint64) bool { return r.state.Load().hasRoomWithout(id) }

@@ -26,8 +26,8 @@ type Options struct {
 	// ReadLease enables read leases, which [Replica.LeaderRead] needs; see [Replica.SetReadLease]. A quorum of members must set it.
 	// Their clock rates must differ by less than 1/8.
 	//
-	// After a restart, set ReadLease if the previous run may have had it set. The leader may still hold a lease from that run. With
-	// ReadLease, this member does not vote until that lease has expired.
+	// Also set it if it may have been set before a restart. The restarted member then does not vote until any lease that it granted
+	// earlier has expired.
 	ReadLease bool
 	// UncheckedRemovals lets a leader accept a configuration change even if no majority of the resulting voters responds.
 	UncheckedRemovals bool

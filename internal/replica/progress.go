@@ -90,8 +90,8 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 	return r.id == 0 && len(r.next) == 1, nil
 }
 
-// concurrent returns the number of reads that wait for the next ReadIndex request. It returns 0 if only one read waits, or if the
-// previous request is still in progress.
+// concurrent returns how many reads could share a ReadIndex request now. The replica uses this number to decide whether to collect more
+// reads first. The result is 0 for a single read, and while the previous request is in progress.
 func (r *readRounds) concurrent() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

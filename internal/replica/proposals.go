@@ -12,8 +12,8 @@ type pendingGroup struct {
 	group   Group
 	waiters []*waiter
 	timing  Timing
-	// delay is the timer that runs while the group waits for more commands. It is nil if a command
-	// of the group must not wait; see [Replica.ProposeTimed].
+	// delay is the timer that holds this batch back, so that more commands can be added. It is nil if any command in the batch must be
+	// proposed at once; see [Replica.ProposeTimed].
 	delay *time.Timer
 }
 
@@ -180,8 +180,8 @@ func (p *proposals) reuse(groups []*Group) {
 	}
 }
 
-// openCount returns the number of commands in the unfinished group, p.open. It returns 0 while that group is deliberately held back to
-// collect more commands; see [Replica.ProposeTimed].
+// openCount returns the number of commands in p.open, the batch that is being collected for the next proposal. It returns 0 while the
+// batch's delay timer runs; see [Replica.ProposeTimed].
 func (p *proposals) openCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -296,8 +296,8 @@ func (p *proposals) resolveChange(id uint64, value any, err error) {
 	}
 }
 
-// setRejection makes new calls return err, until setRejection(nil) is called. It also returns
-// err to the waiting calls whose commands the Raft core has not received.
+// setRejection makes all new proposals fail with err, until setRejection(nil) is called. Queued proposals that were not passed to Raft
+// yet fail too.
 func (p *proposals) setRejection(err error) {
 	p.mu.Lock()
 	p.rejection = err

@@ -89,8 +89,7 @@ func (b *inbox) close() {
 	b.space.Broadcast()
 }
 
-// workQueue is a queue of work for one goroutine. Its length needs no limit, because the core
-// already limits how much work is in progress.
+// workQueue is a queue of work for one goroutine. It is unbounded, because the Raft logic ([Core]) already limits the work in progress.
 type workQueue[T any] struct {
 	wake  chan struct{} // has a value when there may be new work; capacity 1
 	mu    sync.Mutex

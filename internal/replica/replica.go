@@ -223,11 +223,11 @@ func (r *Replica) Propose(ctx context.Context, cmd []byte) (any, error) {
 	return value, err
 }
 
-// ProposeTimed is like Propose, and also returns the times at which the proposal
-// reached each stage, or nil if [Replica.SetTiming] has not enabled them.
+// ProposeTimed is like Propose, but also returns when cmd reached each stage. The Timing is nil unless [Replica.SetTiming] has enabled
+// it.
 //
-// If delay is not 0, cmd waits for more commands, so that they share one log entry. The wait ends when the delay of
-// the first waiting command has passed, or when a command without a delay is proposed.
+// A nonzero delay lets cmd wait in a batch, so that several commands share one log entry. The batch is proposed after the delay of its
+// first command, or as soon as a command without a delay arrives.
 func (r *Replica) ProposeTimed(ctx context.Context, cmd []byte, delay time.Duration) (any, *Timing, error) {
 	if len(cmd) > r.cfg.Options.MaxCommandBytes {
 		return nil, nil, ErrTooLarge

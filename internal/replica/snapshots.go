@@ -23,8 +23,8 @@ func restore(cfg Config, index uint64) error {
 	}
 	err = cfg.Machine.Restore(rd)
 	if err != nil {
-		// Find out whether Restore failed because the file is damaged. Only the type of the reader's error shows this, and Restore may
-		// not have wrapped that error. So read the rest of the file to get it.
+		// Restore may have failed because the snapshot file is damaged, but its error may not show this. Read the rest of the file, so
+		// that the reader reports any damage directly.
 		_, readErr := io.Copy(io.Discard, rd)
 		err = cmp.Or(readErr, err)
 	}

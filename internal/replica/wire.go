@@ -158,11 +158,11 @@ func decodeRaftHeader(e envelope) raftHeader {
 	return raftHeader{kind: e.kind}
 }
 
-// forwardMessage carries a batch of commands ([Group]) from a follower to the leader. The field "stream" numbers the batches
-// consecutively.
+// forwardMessage carries a batch of commands ([Group]) from a follower to the leader. The field "stream" is the batch's sequence
+// number.
 //
-// A message without commands has a special meaning. If stream is 0, it asks which number the leader expects next. Otherwise it cancels
-// all batches up to that number.
+// Two special messages have no commands. With the number 0, the follower asks which batch the leader expects next. With a number n > 0,
+// it cancels all batches up to n.
 type forwardMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower
@@ -188,7 +188,8 @@ func decodeForward(e envelope) forwardMessage {
 	}
 }
 
-// forwardStatusMessage tells a follower which of its forwarded groups of commands the leader expects next.
+// forwardStatusMessage is sent by the leader to a follower that forwards commands in numbered batches. It contains the number of the
+// batch that the leader expects next.
 type forwardStatusMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower

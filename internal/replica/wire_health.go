@@ -106,8 +106,8 @@ type condition struct {
 	paused bool
 }
 
-// These constants define how a member's health (type condition) is encoded in a uint64. Bits 0-7 hold condition.fault, and bits 8-15
-// hold condition.departure. Each boolean field has one of the following bits.
+// These constants define how a [condition], the health of a member, is encoded in a uint64. Bits 0-7 hold condition.fault, bits 8-15
+// hold condition.departure, and bits 16-19 hold the boolean fields.
 const (
 	departureShift = 8
 
@@ -145,8 +145,8 @@ func decodeCondition(v uint64) condition {
 	}
 }
 
-// report describes the health of a member, and lists the members whose messages reach it. Members relay each other's reports, so that
-// the leader also knows about voters that it cannot reach, and about members that stopped before it joined the cluster.
+// report describes the health of one member, and lists the peers from which that member receives messages. Members relay each other's
+// reports. The leader thus learns about voters that it cannot reach, even those that stopped before the leader joined the cluster.
 type report struct {
 	condition
 	member, incarnation uint64   // of the author

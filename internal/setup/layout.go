@@ -1,8 +1,8 @@
 // Package setup turns a machine into a member, for 'concord init --start' and 'concord join'. It writes the member's files and starts
 // its service.
 //
-// It saves the [State] first. All other files can be created from it, so an interrupted command can be repeated. The last step removes
-// the secrets from the State.
+// An interrupted setup can be repeated, because the first step saves all necessary data in one file; see [State]. The last step removes
+// the secrets from that file.
 package setup
 
 import (

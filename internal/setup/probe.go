@@ -32,8 +32,8 @@ func (p probe) sameMachine() bool {
 	return p.remote.Addr().IsLoopback() || p.remote.Addr() == p.local.Addr()
 }
 
-// findCluster tests which addresses in the join token are reachable. The result seed is a reachable peer address, which the new member
-// needs to join. The result endpoints lists the client addresses, reachable ones first.
+// findCluster tests which addresses in the join token are reachable. It returns one reachable peer address, through which the new
+// member can join. It also returns the cluster's client addresses, reachable ones first.
 func (j *Joiner) findCluster(ctx context.Context, token *invitation.Token) (seed probe, endpoints []string, err error) {
 	var peers, clients []probe
 	var both sync.WaitGroup

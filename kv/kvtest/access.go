@@ -195,8 +195,8 @@ func accessRefused(a *tokenEnv) {
 	}
 }
 
-// A caller that can manage tokens gets the list of all tokens, sorted by name. Any
-// other token gets only its own entry.
+// accessList tests the listing of access tokens. A caller that may manage tokens sees all of them, sorted by name. Other callers see
+// only their own token.
 func accessList(a *tokenEnv) {
 	a.create(kv.NewAccessToken{Name: "zebra"})
 	ctx, id := a.create(kv.NewAccessToken{Name: "ant"})
@@ -239,7 +239,7 @@ func (a *tokenEnv) watch(ctx context.Context, key string) (began <-chan struct{}
 	return begins, ends
 }
 
-// The first call after the revocation of a token must be rejected. Watches of the token
+// accessRevoke tests that revoking a token takes effect at once. The next call with the token must fail. Watches opened with the token
 // must end, even if no key changes.
 func accessRevoke(a *tokenEnv) {
 	ctx, id := a.create(kv.NewAccessToken{Roles: []string{"reader"}})

@@ -32,8 +32,8 @@ type modelLease struct {
 	deadline kv.Time
 }
 
-// These constants limit the transaction results that a [Model] retains per client, see
-// [kv.RequestID].
+// A [Model] remembers transaction results, so that it can answer retries; see [kv.RequestID]. These constants say how many results it
+// keeps per client, and for how long.
 const (
 	rememberedResults = 64
 	rememberedFor     = 5 * time.Minute

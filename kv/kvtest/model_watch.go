@@ -58,8 +58,8 @@ func (m *Model) follow(ctx context.Context, w *kv.WatchRequest, next kv.Revision
 	}
 }
 
-// openWatch validates w. The first result is the revision at which the watch starts. Every watch begins with an empty response; the
-// second result is the revision for that response.
+// openWatch validates w and returns two revisions. "next" is the first revision whose events the watch delivers. "first" is the
+// revision to report in the empty response that confirms the start of the watch.
 func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first kv.Revision, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, 0, err

@@ -8,9 +8,8 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// serviceConfig returns a gRPC service config with load balancing. Without load balancing, gRPC would send all calls to one instance.
-// The result replaces the client's default config, so it starts as a copy of that config. The given policy is added only if the default
-// has none.
+// serviceConfig returns a copy of the client's default gRPC service config. If that config has no load balancing policy, the given
+// policy is added. Without a policy, gRPC would send all calls to one service instance.
 func serviceConfig(cc resolver.ClientConn, policy string) string {
 	var config map[string]json.RawMessage
 	if json.Unmarshal([]byte(defaultServiceConfig(cc)), &config) != nil || config == nil {

@@ -61,8 +61,8 @@ type watchRecord struct {
 type keyWatch struct {
 	watchRecord
 	key string
-	// memberSawAll is true if a single member served the watch, and loaded no snapshot during that time. Such a member knows which
-	// revisions changed the key. Compacting other revisions must then not end the watch.
+	// memberSawAll is true if one member served the whole watch, and loaded no snapshot meanwhile. That member has seen every change of
+	// the key. So the watch must survive a compaction of revisions that did not change the key.
 	memberSawAll bool
 }
 
@@ -75,8 +75,8 @@ type watchBatch struct {
 type expiry struct {
 	key string
 	ttl time.Duration
-	// age is an upper bound for how long the key lived after its TTL last started. It runs from the start of the request that set or
-	// renewed the TTL. It ends when a read has found the key missing.
+	// age is the time from sending the last request that set or renewed the TTL, until a read found the key missing. The key cannot
+	// have lived longer than this after that request.
 	age time.Duration
 }
 
@@ -256,8 +256,8 @@ func provenChanges(operations []lincheck.Operation) (changes []change) {
 	return changes
 }
 
-// checkDelivered checks that the watches have delivered every change in the second argument. Clients have observed these changes, so
-// they certainly happened. It skips revisions for which no watch has any event, because they may have been compacted too early.
+// checkDelivered checks that the watches have not missed a change that a client has seen. Revisions without any watch event are not
+// checked. They may have been compacted before a watch could read them.
 func checkDelivered(delivered map[kv.Revision][]change, proven []change) error {
 	for _, c := range proven {
 		if events, known := delivered[c.revision]; known && !slices.Contains(events, c) {

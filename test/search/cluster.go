@@ -30,8 +30,8 @@ type cluster struct {
 	// rootToken is the access token with the role root that the network clients use. It is empty if authentication is disabled. It
 	// needs no lock, because it changes only while no client runs.
 	rootToken string
-	// histories contains the recorded results of the clients. A new element begins each time that the cluster is rebuilt after a
-	// loss of its data. Only the function runRounds changes the slice.
+	// histories contains the recorded client operations, with one element per lifetime of the cluster. A new lifetime begins when the
+	// cluster is rebuilt after losing its data. Only runRounds changes the slice.
 	histories []*history
 	// initialSize is the number of members with which the cluster was created. It determines the default number of voters.
 	initialSize int
@@ -99,8 +99,11 @@ func (s *machineState) markDamaged() {
 	s.faultyID = s.id
 }
 
-// endExcuses makes the test treat failures of this member as errors again, after the cluster has recovered from a fault. Failures due
-// to disk damage stay allowed until the member has a new ID. The member may detect such damage much later.
+// endExcuses is called when the cluster has recovered from an injected fault. From now on, the test no longer tolerates failures of
+// this member.
+//
+// The exception is disk damage, which the member may notice much later. The test tolerates it until the member has rejoined with a new
+// ID.
 func (s *machineState) endExcuses() {
 	s.diverged = false
 	s.removing = false
@@ -194,8 +197,8 @@ func (c *cluster) running() (all []*process) {
 	return all
 }
 
-// resolve returns the machine that a fault affects. If target == theLeader, this is the leader's machine. If target == anyMember, the
-// result is nil. Any other target is an index, modulo the number of machines in use.
+// resolve converts the target of a fault to a machine. It returns the leader's machine for the constant theLeader, and nil for
+// anyMember. Any other number selects one of the machines in use, modulo their count.
 func (c *cluster) resolve(target int) *machine {
 	if target == anyMember {
 		return nil

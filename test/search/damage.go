@@ -88,7 +88,8 @@ func shortenFile(a *action) {
 
 func deleteFile(a *action) {
 	a.damageFile(func(name string, _, _ int64) error {
-		// A real member leaves a lock file, by which it recognizes its directory. The disk in memory locks without creating that file.
+		// Create the file LOCK, by which a member recognizes a directory that it has used before. On a real disk, locking the directory
+		// creates this file. The test's in-memory disk does not create it.
 		lockErr := vfs.ReplaceFile(a.target.disk, path.Join(dataDir, "LOCK"), nil)
 		return errors.Join(lockErr, removeDurably(a.target.disk, name))
 	})

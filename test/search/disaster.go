@@ -34,8 +34,8 @@ func (a *action) destroy(r rebuild) {
 	a.rebuild.Store(&r)
 }
 
-// startNewHistory rebuilds a destroyed cluster, and returns its first revision. The function r restores the data on one machine, and
-// all other machines rejoin with empty disks. It also resets the test's checkers for Raft and for locks.
+// startNewHistory rebuilds a destroyed cluster, resets the test's Raft and lock checkers, and returns the new cluster's first revision.
+// The callback r restores the data on one machine. All other machines rejoin with empty disks.
 func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
 	c.stopAll()
 	founder, status, err := r()
@@ -266,9 +266,9 @@ func restoreBackup(a *action) {
 	})
 }
 
-// restoreOldCopies makes a majority lose acknowledged writes. It resets the data of all machines except a.target to outdated copies.
-// Only a.target still has the writes, and Concord's only guarantee is that this member stops serving. The simulated operator then
-// restores a backup.
+// restoreOldCopies is a fault that makes a majority lose acknowledged writes. It replaces the data of all machines except a.target with
+// outdated copies. The member on a.target must then stop serving; Concord guarantees nothing else in this case. Finally, the test
+// restores the cluster from a backup.
 func restoreOldCopies(a *action) {
 	a.later(func() {
 		restore := a.takeBackup()
@@ -292,9 +292,10 @@ func restoreOldCopies(a *action) {
 	})
 }
 
-// splitHistory makes the log of the target member diverge from the other logs. First, all members commit value A for a key. Then the
-// other members are reset to old copies of their data. They commit value B while the target is down. After its restart, the target must
-// stop serving A. If the target becomes the leader, all other members must stop serving B instead.
+// splitHistory makes the log of the target member diverge from the other logs.
+//
+// All members commit the value A for a key. While the target is down, the others are reset to old copies of their data, and commit the
+// value B. After the target restarts, only one value may be served: A if the target becomes the leader, and otherwise B.
 func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	const key = "split"
 	a.raft.suspend()

@@ -38,8 +38,8 @@ const (
 	undetectable
 	// disaster is the class of faults that destroy the disks of a majority of the members; see disaster.go.
 	disaster
-	// undetectableDisaster is the class of faults in which a majority of the members loses data without noticing it. Only the remaining
-	// members can detect the loss. They must keep working, so the test round has no other fault.
+	// undetectableDisaster is the class of faults in which a majority of the members silently loses data. The loss can be detected only
+	// while the intact members keep working. The test therefore injects no other fault in the same round.
 	undetectableDisaster
 )
 

@@ -78,8 +78,8 @@ func checkStatusOfWriter(h kv.Health) error {
 	return nil
 }
 
-// checkTolerance kills as many voters as the cluster status claims can fail, and checks that writes still succeed. It chooses
-// among the voters other than the target, which has already failed.
+// checkTolerance tests the cluster's claim that it can survive n more voter failures. It kills n voters, and checks that writes still
+// succeed. The member that this action has already broken is not one of the n.
 func (a *action) checkTolerance(o *kv.Overview) {
 	health := o.Health()
 	if health.Survives < 1 {

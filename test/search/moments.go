@@ -78,9 +78,8 @@ func (all *triggers) take(selected func(*trigger) bool) (taken []*trigger) {
 	return taken
 }
 
-// notify reports that the event e has happened on the machine m, and runs the test actions that wait for it. Each action waits for a
-// specific occurrence, such as the third one. The last argument says which occurrence this is. If it is 0, each action counts the
-// occurrences itself.
+// notify runs the test actions that wait for the event e on the machine m. An action waits for the nth occurrence of its event. Pass n
+// as the last argument if it is known, or 0 to let notify count the occurrences.
 func (m *machine) notify(e event, number int) {
 	due := m.triggers.take(func(t *trigger) bool {
 		if t.event != e || cmp.Or(t.target, m) != m {

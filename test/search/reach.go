@@ -70,8 +70,8 @@ const (
 // diskLimiter is the name of the loop in which a member frees disk space.
 const diskLimiter = "limitDiskUse"
 
-// states lists rare situations that must each occur at least once in a long series of scenarios. If one never occurs, a
-// simulated client or a fault has stopped working without an error.
+// states lists rare situations that a long test run must reach at least once. A missing one reveals a bug in the test: a simulated
+// client or a fault injection silently does nothing.
 var states = []string{
 	pausedReplica, "request of a network client", "a client has held a lock", "a worker has finished a job", tokenRevoked,
 	"a lease has expired", "a progress request was answered", "a compaction has ended a watch", "successful recovery", "restore",

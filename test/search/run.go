@@ -57,8 +57,8 @@ func (r *report) count(what string) {
 	r.counts[what]++
 }
 
-// execute runs a test scenario, and saves debugging files in dir. It writes the scenario and the log without waiting for the result,
-// because a panic in a member would end this process.
+// execute runs a test scenario. For debugging, it saves the scenario and the log in dir. These files are written from the start, so
+// that they exist even if a member panics.
 //
 // The callback bubble(f) must run f inside synctest.Test.
 func execute(s scenario, dir string, bubble func(func())) (*report, error) {

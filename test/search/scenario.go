@@ -209,8 +209,8 @@ func named(faults []*fault, name string) *fault {
 	return nil
 }
 
-// causesOf maps a rare event, such as receiving a snapshot, to the faults that cause it. Some test steps start only at such an event.
-// Adding a cause to the scenario gives these steps a chance to run.
+// causesOf maps a rare event, such as receiving a snapshot, to the faults that provoke it. If a step of a scenario waits for such an
+// event, one of these faults can be added to make the event happen.
 var causesOf = map[event][]string{
 	membershipChange: {"join"},
 	lateChange:       {"missed-changes"},

@@ -25,7 +25,8 @@ func (c *cluster) enableAuth(ctx context.Context, n *member.Node) error {
 	return err
 }
 
-// tokenUse records which requests still succeeded with an access token after it had expired or was revoked. None may succeed.
+// tokenUse records which kinds of requests wrongly succeeded with an expired or revoked access token. If the cluster works correctly,
+// all fields are false.
 type tokenUse struct {
 	read, wrote bool
 	// watched is true if a watch kept working after its token became invalid: it stayed open, or delivered a later write.
@@ -96,9 +97,9 @@ func (c *client) endToken(ctx context.Context, token kv.NewAccessToken) error {
 	return err
 }
 
-// outlivesToken reports whether a watch wrongly kept working after its access token became invalid. There are two signs. The channel
-// yields true if the watch has received a value that it must not see. Or the watch is still open after 90 s, although a read with the
-// same token is rejected.
+// outlivesToken reports whether a watch kept working after its access token became invalid. It waits for the watch's result on the
+// channel; true means that the watch received a forbidden value. A watch that is still open after 90 s also counts, if the cluster
+// rejects a read with its token.
 func outlivesToken(watched <-chan bool, owner kv.KV, key string) bool {
 	select {
 	case result := <-watched:

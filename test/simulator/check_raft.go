@@ -127,8 +127,8 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// Accept a majority of the previous Raft configuration too. The entry may have been committed just before the configuration
-		// changed, and this check can see both events at once, in one replica.Output.
+		// Also accept a majority of the previous Raft configuration. One replica.Output can contain both the commit of this entry and a
+		// later configuration change.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkResult checks the response to a command. The response must equal one of the reference model's results. It must also be at least
-// as new as notBefore, the newest state that any client had seen when the request started.
+// checkResult checks the response to the command c. The response must equal a result that the reference model has computed for c. It
+// must also not be stale. notBefore holds the newest revision and cluster time that any client had seen before the request.
 func (s *simulation) checkResult(c *command, notBefore stateVersion, res any, err error) {
 	var got any = res
 	if err != nil {

@@ -10,9 +10,8 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 )
 
-// addMember adds the server p to the cluster as a voter. If a voter with the same name exists, p
-// replaces it. That voter is either a placeholder for which the cluster has reserved an ID, or the
-// old identity of p before p lost its disk.
+// addMember adds the server p to the cluster as a voter, and removes any other voter with the same name. Such a voter exists if the
+// cluster has reserved a place for p. It also exists if p has lost its disk and now has a new ID.
 func (c *formedCluster) addMember(p *formationProcess) {
 	place := slices.ContainsFunc(c.proposal.Members, func(m bootstrap.Member) bool { return m.Placeholder && m.ID == p.record.ID })
 	if place && c.usedPlaceholders[p.record.ID] {
@@ -54,8 +53,8 @@ func (s *formation) checkRecord(p *formationProcess) {
 	s.checkSingleCluster()
 }
 
-// checkPromise reports a violation if the server p leaves a cluster that it has joined. p may withdraw from a cluster that is only
-// proposed. But that is a violation too if any server other than the proposer has already joined.
+// checkPromise checks two rules of cluster formation. The server p must never leave a cluster that it has joined. And p must not
+// withdraw from a proposed cluster once a server other than the proposer has joined it.
 func (s *formation) checkPromise(p *formationProcess) {
 	old := p.previousRecord.Proposal
 	if old == nil || p.record.Proposal != nil && p.record.Proposal.Cluster == old.Cluster {
@@ -84,8 +83,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		}
 		// Check that the server q has promised to join the new cluster c.
 		//
-		// With a static peer list, there is an exception after any server has lost its disk. q may have concluded that c can never get
-		// a majority. q is then allowed to form another cluster.
+		// One exception applies if the peer list is static and some server has lost its disk. q may then have formed another cluster,
+		// after concluding that c can never get a majority.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))
@@ -96,8 +95,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// Skip the check for shared members if the server that proposed the cluster d has lost its disk. Some members of d may
-			// never have learned that d was formed. They are allowed to join another cluster.
+			// Normally, no server may be an initial member of two clusters. But the server that proposed the cluster d has lost its
+			// disk. The other servers may never have learned that d was formed, so they may join another cluster.
 			continue
 		}
 		for _, m := range x.Members {

@@ -279,7 +279,8 @@ func (p *formationProcess) step(in bootstrap.Input, then func()) {
 	})
 }
 
-// finishStep acts on the output of a bootstrap step, after the state of that step has been saved to disk.
+// finishStep executes the actions that one step of the bootstrap protocol has requested, such as querying other processes. The step's
+// state must already be on disk.
 func (p *formationProcess) finishStep(out bootstrap.Output, then func()) {
 	r := p.memory
 	if out.Duplicate != nil {

@@ -70,8 +70,8 @@ func (set *formationSettings) bootstrapSettings(p *formationProcess) bootstrap.S
 	return s
 }
 
-// allowsOneCluster reports whether the settings guarantee that at most one cluster is formed. The
-// argument is the number of member IDs that the servers have created.
+// allowsOneCluster reports whether the settings make it impossible to form two clusters. The argument is the number of member IDs that
+// the simulated servers have created so far.
 func (set *formationSettings) allowsOneCluster(identities int) bool {
 	return set.expect == 0 && !set.misconfigured || set.single || 2*set.expect > identities
 }
@@ -162,8 +162,8 @@ func (set *formationSettings) staggerStarts(seed uint64) {
 	}
 }
 
-// kindAlone configures three servers that start one after another, without crashes or partitions. Each may form a cluster alone, but
-// only the first should. The other two should find that cluster.
+// kindAlone configures a scenario with three servers that start one after another, without crashes or partitions. Each server is
+// allowed to form a one-member cluster. The expected result is that the first server does so, and the other two find its cluster.
 func kindAlone(set *formationSettings, seed uint64, r random) {
 	set.processes, set.expect, set.single = 3, 1, true
 	set.staggerStarts(seed)

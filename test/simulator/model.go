@@ -110,9 +110,8 @@ func (txn *modelTxn) keys(key, end []byte) []string {
 	return out
 }
 
-// txn executes a transaction. If a transaction with the same request ID was already executed, txn returns the stored result
-// instead. A client can upload a large value in pieces before the transaction; the parameter "complete" is false if some of these
-// pieces are missing.
+// txn executes a transaction, or returns the stored result if the request ID was already used. Pass complete=false if t needs a large
+// value that was only partly uploaded.
 func (m *model) txn(t *kv.Txn, complete bool) (*kv.TxnResult, error) {
 	if t.ID.IsZero() {
 		return m.runTxn(t, complete)

@@ -12,8 +12,8 @@ func (p *process) hasRemoved(id uint64) bool { return p.machine.Removed(kv.Membe
 // has a vote.
 func (p *process) rejects(id uint64) bool { return p.hasRemoved(id) && !p.member.state.HasVote(id) }
 
-// noticeRemovals sets the flag m.removed for each member m whose removal p has applied. If m is still running, m starts to wait until a
-// peer confirms the removal; see watchRemoval.
+// noticeRemovals marks the simulated members that are removed according to the log entries that p has applied. A removed member that
+// still runs then waits for a peer to confirm its removal; see watchRemoval.
 func (p *process) noticeRemovals() {
 	for _, m := range p.member.sim.members {
 		if m.removed || !p.hasRemoved(m.id) {
@@ -53,8 +53,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Find out whether the member was removed for being unreachable. Below feature level 3, the cluster does not store the reason.
-	// Assume this reason if the autopilot is on, because nobody else removes members in such a simulation.
+	// Find out whether the member was removed for being unreachable. Below feature level 3, the cause of a removal is unknown. If the
+	// autopilot is on, treat an unknown cause as "unreachable", because only the autopilot removes members in such a simulation.
 	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
 	if wasAbsent {

@@ -56,8 +56,8 @@ func (p *process) closeLog() {
 	p.log = nil
 }
 
-// await calls the function next as soon as the function done returns true. It calls next at the latest after the given number of
-// election timeouts.
+// await calls next() as soon as done() returns true, or when the time limit expires. The limit is given as a number of election
+// timeouts.
 func (p *process) await(timeouts float64, done func() bool, next func()) {
 	s := p.member.sim
 	deadline := s.loop.now + int64(timeouts*float64(s.settings.election))

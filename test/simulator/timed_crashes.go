@@ -45,8 +45,8 @@ func (p *process) mayCrashSoon(probability float64) {
 	})
 }
 
-// compactAfterElection tests a snapshot that must overwrite an uncommitted entry at the same index in the old leader's log. It waits
-// for a new leader, and makes it take a snapshot and compact its log. The old leader can then catch up only from this snapshot.
+// compactAfterElection waits for a new leader, and makes it take a snapshot and compact its log. The old leader must then catch up from
+// this snapshot. This tests the case in which the old leader has an uncommitted entry at the snapshot's index.
 func (s *simulation) compactAfterElection(term uint64, deadline int64) {
 	leader := s.leader()
 	if leader == nil || leader.paused || leader.state.Term <= term || leader.state.LeaderSince == 0 {

@@ -87,8 +87,9 @@ func load(fset *token.FileSet) (map[string]*types.Package, error) {
 	return result, err
 }
 
-// hideFields shrinks the export data of p by dropping struct details that are not part of the API. Unexported fields get a placeholder
-// type. Structs from other modules keep only one placeholder field. Whether a struct is comparable does not change.
+// hideFields simplifies the structs in the package p, to make the saved description of its API smaller. Unexported fields get a
+// placeholder type. If p is outside this module, one placeholder replaces all fields of a struct. Neither change affects whether a
+// struct supports ==.
 func hideFields(p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		object, ok := p.Scope().Lookup(name).(*types.TypeName)

@@ -96,7 +96,7 @@ func (r *release) imageLayer(p program) ([]byte, error) {
 	return w.close()
 }
 
-// archive is a tar archive in memory. All entries have the time of the commit.
+// archive is a tar archive in memory. Each file in it gets the timestamp of the release's Git commit.
 type archive struct {
 	release *release
 	data    bytes.Buffer

@@ -70,8 +70,8 @@ type generator struct {
 	// Both fields are keyed by the name of a type. The first contains its OpenAPI schema, and the second its Go type.
 	schemas *yaml.Node
 	types   map[string]reflect.Type
-	// extraTags contains the additional struct tags from [wire.ExtraTags]. The second map tracks which of them have not been applied to
-	// a field yet.
+	// extraTags contains the additional struct tags from [wire.ExtraTags]. The map "unused" contains those that have not been applied
+	// to a struct field yet.
 	extraTags, unused map[string]reflect.StructTag
 	errs              []error
 }

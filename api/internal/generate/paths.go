@@ -66,7 +66,8 @@ func (g *generator) parameter(p wire.Param) *yaml.Node {
 
 func (g *generator) requestBody(d *httpapi.Declaration) *yaml.Node {
 	body, content := mapping(), mapping("schema", g.schema(d.Request))
-	// Mark the request body as required if its type has a required field, because the server treats an empty body as {}.
+	// The server treats a missing request body as {}. So the body is optional, unless it has a required field or the endpoint declares
+	// an example.
 	if slices.ContainsFunc(g.fields(d.Request), func(f field) bool { return f.required }) || d.Example != "" {
 		set(body, "required", true)
 	}

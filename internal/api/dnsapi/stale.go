@@ -24,9 +24,10 @@ const (
 	staleText  = "the member has no leader"
 )
 
-// CurrentOnlyOption is an EDNS0 option code for local use (RFC 6891, 9). A member without a leader normally delays its response, so
-// that other members can answer first. With this option, it rejects a UDP query at once instead. CoreDNS needs this, because it would
-// wait for the delayed response.
+// CurrentOnlyOption lets a DNS client ask for an immediate error if this member has no leader. Normally, such a member answers UDP
+// queries late, so that other members can answer first. CoreDNS needs the option, because it would wait for the late answer.
+//
+// The value is an EDNS0 option code for local use (RFC 6891, section 9).
 const CurrentOnlyOption = 65100
 
 func wantsCurrentOnly(opt *dns.OPT, via delivery) bool {

@@ -101,8 +101,8 @@ func (s *Server) serveUDP(ctx context.Context) {
 	}
 }
 
-// admitUDP decides whether the server answers a UDP query. It drops queries from outside the allowed networks. Above the rate limit, it
-// drops some queries. For the others it returns overLimit, so that they get a truncated response.
+// admitUDP decides whether and how the server answers a UDP query. A query from outside the allowed networks is dropped. A query above
+// the rate limit is either dropped or gets a truncated response.
 func (s *Server) admitUDP(client netip.Addr) (via delivery, admitted bool) {
 	if !s.allows(client) {
 		return overUDP, false

@@ -172,8 +172,8 @@ func requiresLeader(ctx context.Context) bool {
 
 // whileUseful returns a context for a long-running call. Call done() when the call ends.
 //
-// The context is canceled when the API closes, or when the member is blocked by its disk or memory. If the client requires a leader,
-// losing the leader cancels it too. The cause is a gRPC status.
+// The context is canceled when the API closes, or when this member lacks memory or cannot write its log. For clients that require a
+// leader, it is also canceled when the leader is lost. [context.Cause] then returns a gRPC status error.
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
 	ctx, end := context.WithCancelCause(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }
@@ -196,8 +196,8 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 	}
 }
 
-// interruption corrects a misleading "no leader" error at the end of a stream. A member gets that error even with a leader if it lacks
-// memory or cannot write its log; see [kv.Status.Blocked]. All other errors are returned unchanged.
+// interruption returns the error with which a stream ends, normally err. It replaces "no leader" with a more precise error if this
+// member lacks memory or cannot write its log; see [kv.Status.Blocked].
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
 		return blockedStatus()

@@ -30,8 +30,8 @@ func (s authorStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(withAuthor(ctx), t)
 }
 
-// Range reads keys. If authentication is on, it adds the [kv.Author] to ctx, so that a denied read is reported with the client's
-// address. Reads do not otherwise need the author.
+// Range reads keys. If authentication is on, it first adds the client's address to ctx, as part of a [kv.Author]. The address is needed
+// only to report a denied read.
 func (s authorStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if s.auth != nil && s.auth.Auth().Enabled {
 		ctx = withAuthor(ctx)

@@ -25,7 +25,8 @@ const GatewayNetwork = "bufconn"
 // ConnHeader is the gRPC header in which the JSON gateway passes the connection ID ([gate.ConnID]) of its HTTP client.
 const ConnHeader = "x-concord-connection"
 
-// headers contains what the API needs from the headers and the connection of a call.
+// headers describes the client of a gRPC call, and whether that client requires a leader. The data comes from the call's headers and
+// connection.
 type headers struct {
 	gate.Client
 	requiresLeader bool
@@ -84,8 +85,8 @@ func OriginOf(ctx context.Context) gate.Origin {
 	if !ok || p.Addr == nil {
 		return gate.Origin{}
 	}
-	// Return early unless the call comes from the JSON gateway. The gateway's connection is in memory (bufconn) and has no ID. Test
-	// both, because an application that embeds Concord can use bufconn too.
+	// A call comes from the JSON gateway only if its connection is in memory (bufconn) and has no ID. Any other call is plain gRPC.
+	// Testing for bufconn alone is not enough, because an application that embeds Concord can use bufconn too.
 	if id := gate.ConnOf(p.LocalAddr); id != 0 || p.Addr.Network() != GatewayNetwork {
 		return gate.Origin{Addr: p.Addr, Conn: id, Interface: gate.GRPC}
 	}

@@ -38,9 +38,10 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 	return q
 }
 
-// limitsBeforeSort reports whether to imitate a quirk of etcd: applying the limit before sorting the keys. etcd does this for a request
-// with a sort target, but no sort order and no revision filter. Clients that use Concord's extensions (wanted is true) are exempt.
-// Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
+// limitsBeforeSort reports whether the limit of r must be applied before sorting, for compatibility with etcd. etcd does this if r has
+// a sort target, but no sort order and no revision filter (etcd 3.7, server/etcdserver/txn/range.go, rangeLimit).
+//
+// The last argument is true if the client uses Concord's extensions. The result is then always false.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0

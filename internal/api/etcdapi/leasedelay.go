@@ -29,10 +29,10 @@ type renewingConns struct {
 	since             time.Time // start of the current period
 }
 
-// add records a lease renewal on conn. It reports whether the renewal may be delayed, so that several renewals share one log entry.
+// add records a lease renewal on conn. It reports whether the renewal may be delayed, to share a log entry with other renewals.
 //
-// A client that renews frequently is not delayed, because it may wait for each response before its next renewal. No client is delayed
-// if only a few connections renew leases, because that would save no log entries.
+// The result is false if conn has renewed recently, because its client may be renewing leases one after another. It is also false if
+// only a few connections renew leases, because a delay would then save nothing.
 func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

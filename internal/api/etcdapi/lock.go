@@ -97,10 +97,10 @@ type candidate struct {
 	oldest bool
 	// at is the response header of the transaction that found or created the candidate's key.
 	at kv.Header
-	// old is the key that the transaction found, or nil if it created the key.
+	// old is the candidate's key if that key existed before this request. It is nil if this request has created the key.
 	old *kv.KeyValue
-	// isPrivate is true if no other call can use the candidate's key. This is the case if the request had no lease, so the server has
-	// granted one just for this call.
+	// isPrivate is true if the request had no lease, and the server has granted one just for this call. No other call can then use the
+	// same lock key.
 	isPrivate bool
 }
 
@@ -196,10 +196,10 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release removes c from the wait queue of a lock by deleting its key, even if ctx has ended.
+// release removes the client c from the wait queue of a lock by deleting its key, even if ctx has ended.
 //
-// The client may have retried meanwhile, and acquired the lock with the same key. So the key is deleted only while another client is
-// ahead in the queue. This condition is not needed if no other call can use the key (c.isPrivate).
+// A key that has reached the front of the queue is kept. The client may have retried its call, and may now hold the lock through that
+// key. If no retry can use the key (c.isPrivate), the key is always deleted.
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()

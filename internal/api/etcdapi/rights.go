@@ -18,7 +18,7 @@ import (
 type right uint8
 
 const (
-	// public means that the caller needs no right: the response contains no protected data.
+	// public marks a gRPC method that anyone may call, because its response contains no protected data.
 	public right = iota + 1
 	// checkedByStore means that the store checks the permissions, because they depend on the keys or
 	// users in the request.

@@ -336,7 +336,8 @@ func (w *watch) TakeEvents(events []*kv.SharedEvent) (more bool) {
 	return more
 }
 
-// shareEvents converts the events of a store that does not support [kv.SharedWatchHandler].
+// shareEvents wraps each event in a [kv.SharedEvent]. It is needed for stores that deliver only plain events; see
+// [kv.SharedWatchHandler].
 func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	block, out := make([]kv.SharedEvent, len(events)), make([]*kv.SharedEvent, len(events))
 	for i := range events {
@@ -380,9 +381,10 @@ func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv
 // caller holds mu.
 func (ws *watchStream) isActive(w *watch) bool { return !ws.closed && ws.watches[w.id] == w }
 
-// sendCreated sends the response to a request that creates a watch. If the request has no start
-// revision, the header must contain exactly the revision at which the watch was created. The reason
-// is that a client that reconnects resumes the watch after that revision. The caller holds mu.
+// sendCreated confirms to the client that the watch w was created. The caller holds mu.
+//
+// If w has no start revision, a reconnecting client resumes after the revision in this response. So the response must then carry
+// exactly the revision at which w was created.
 func (ws *watchStream) sendCreated(w *watch, at kv.Revision) {
 	w.created = true
 	if w.start != 0 {
@@ -458,11 +460,11 @@ func (ws *watchStream) fail(w *watch, err error) {
 	ws.finishProgress()
 }
 
-// drop removes the watch w from the stream. It then requests progress, so that the store calls the watch's callback. Only that callback
-// can end the watch in the store, by returning false. The caller holds mu.
+// drop removes the watch w from the stream. The store ends a watch only when its callback returns false. So drop triggers the callback
+// with a progress request.
 //
-// Send the cancel response before calling finishProgress. An earlier progress response would wrongly tell the client that w has sent
-// all its events.
+// The caller holds mu, and must send the cancel response before calling finishProgress. Otherwise, a progress response could wrongly
+// tell the client that w has sent all events.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
 	w.requestProgress()

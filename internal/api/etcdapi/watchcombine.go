@@ -14,13 +14,13 @@ const maxCombinedBytes = 2 << 10
 // deferrer lets a watch handler postpone work, so that it can send the events of several watches together. It is an optional interface
 // of [kv.CallbackWatch]. The watches of a Concord member implement it.
 type deferrer interface {
-	// Defer postpones f, so that other waiting watches can deliver their events first. f may run before all of them have finished. If
-	// no other watch is waiting, Defer returns false and never calls f.
+	// Defer schedules f to run after other watches have had a chance to deliver their pending events. It does not guarantee that all
+	// these watches finish first. If no other watch is waiting to run, Defer returns false and never calls f.
 	Defer(f func()) bool
 }
 
-// combinedResponses batches the small responses that one revision causes for several watches of a stream. gRPC then sends the batch
-// with one call.
+// combinedResponses collects small watch responses, so that gRPC can send them with one call. This helps when one revision triggers
+// several watches of the same stream.
 type combinedResponses struct {
 	allowed bool        // the gRPC stream accepts batches
 	batch   *flat.Batch // nil unless a call of finishCombining is pending

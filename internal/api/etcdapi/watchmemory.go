@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// blockedWatchBytes estimates the memory of a watch that is blocked while sending: its goroutine and its events. A stream reserves
-	// this memory for 64 watches (blockedBatch) at a time.
+	// blockedWatchBytes is the estimated memory for the goroutine and the events of a watch that waits to send. A gRPC stream reserves
+	// this memory in steps, each large enough for blockedBatch watches.
 	blockedWatchBytes = 12 << 10
 	blockedBatch      = 64
 	// smallWatchBytes is the memory that each watch gets for its start key and end key; see [gate.CallerLimits.AddWatch]. A watch with

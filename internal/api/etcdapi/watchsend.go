@@ -67,8 +67,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether w starts in the future, relative to the given revision. As in etcd, such a watch gets no progress
-// notification. The result is always false for clients that use Concord's API extensions (w.wanted).
+// startsAfter reports whether w must get no progress notification for the given revision. As in etcd, this is the case if w starts
+// later than the next revision. The rule does not apply to clients that use Concord's API extensions.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to
@@ -98,8 +98,8 @@ func (ws *watchStream) finishProgress() {
 	}
 }
 
-// waitForProgress must be called before the watch w sends events of revision rev. If a progress request is pending and rev is above
-// progress.minRevision, it blocks until the progress response is sent. It returns false if w has ended. The caller holds mu.
+// waitForProgress keeps the revisions on a watch stream in ascending order. Call it before w sends the events of revision rev. It
+// blocks while a pending progress response could still report a lower revision. It returns false if w has ended. The caller holds mu.
 func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	p := &ws.progress
 	for p.pending && rev > p.minRevision {
@@ -115,11 +115,11 @@ func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	return true
 }
 
-// Admit waits until w may send events in the given revision range, and returns the last revision that w may send. A pending progress
-// response must be sent before newer events.
+// Admit returns the highest revision in [from, to] whose events w may send. It waits if a progress notification must be sent before
+// these events.
 //
-// The store calls Admit before it reserves memory for large events. The opposite order could deadlock: the progress response waits for
-// other watches, which may need that memory.
+// The store calls Admit before it reserves memory for large events. Waiting with reserved memory could deadlock: the notification waits
+// for other watches, which may need that memory.
 func (w *watch) Admit(from, to kv.Revision) kv.Revision {
 	ws, p := w.stream, &w.stream.progress
 	ws.lockForWatch()

@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RequireLeader calls cancel with [kv.ErrNoLeader] if, for the duration [Config.NoLeader], the member has no leader or cannot receive
-// the leader's changes ([kv.Status.Blocked]). The caller must call done when its stream ends. cancel must not block.
+// RequireLeader ends a stream if this member has had no leader for the time [Config.NoLeader]. It then calls cancel([kv.ErrNoLeader]),
+// which must not block. A member that cannot receive the leader's changes ([kv.Status.Blocked]) also counts as having no leader. Call
+// done() when the stream ends.
 func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
@@ -28,8 +29,8 @@ func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }
 
-// monitor cancels client streams when a required condition, such as having a leader, stays false for a grace period. It calls
-// monitor.holds() periodically to test the condition. The streams end with the error monitor.cause.
+// monitor ends client streams when a condition, such as "the member has a leader", stays false for longer than a grace period. It tests
+// the condition periodically.
 type monitor struct {
 	holds           func() bool
 	cause           error

@@ -44,7 +44,7 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 			return "", h, err
 		}
 		token, h, err = g.issueToken(ctx, kv.Caller{User: user, AuthRevision: rev})
-		// After ErrAuthOldRevision, the loop checks the password again, because users have changed in the meantime.
+		// ErrAuthOldRevision means that the user accounts have changed since the password was checked. In that case, repeat the check.
 		if !errors.Is(err, kv.ErrAuthOldRevision) {
 			return token, h, err
 		}

@@ -56,17 +56,18 @@ func (m *ResultMemory) Reserve(bytes int64) error {
 	return nil
 }
 
-// Read limits the memory for the result of a store read. The callback does the read, and must pass m.Reserve to the store. If too
-// little memory is free, Read waits for more and repeats the callback. A request that already holds memory could deadlock by waiting,
-// so it gets [kv.ErrOverloaded] instead.
+// Read runs a store read, and reserves memory for its result. The callback performs the read, and must pass m.Reserve to the store. If
+// too little memory is free, Read waits and then repeats the callback.
+//
+// If the request already holds other memory, waiting could deadlock. Read then returns [kv.ErrOverloaded].
 func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 	for {
 		res, err := read()
 		if err == nil {
 			return res, nil
 		}
-		// A request of the JSON gateway keeps its memory until the HTTP response is sent, despite the Release below. Remember this: a
-		// request that waits for more memory while it holds some could deadlock.
+		// For a request of the JSON gateway, m.Release does not free the memory until the HTTP response is sent. Record that the
+		// request still holds memory, because waiting for more could then deadlock.
 		if m.release != nil && m.from.Interface == Gateway {
 			m.holdsOther = true
 		}

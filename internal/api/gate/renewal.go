@@ -42,8 +42,8 @@ func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
 	return kv.WithCaller(ctx, caller), true
 }
 
-// withRenewal runs call after updating the caller in ctx to the current auth revision. If the member rejects the call because the auth
-// revision has changed again, withRenewal repeats the call. This is safe, because the rejected call had no effect.
+// withRenewal runs call(), and retries it if it fails with [kv.ErrAuthOldRevision]. Before each attempt, it updates the client identity
+// in ctx to the current auth revision. Retrying is safe, because a rejected attempt has no effect.
 func withRenewal[R any](ctx context.Context, g *Gate, call func(context.Context) (R, error)) (R, error) {
 	ctx, _ = g.renew(ctx)
 	for {

@@ -69,7 +69,8 @@ func (g *Gate) issueToken(ctx context.Context, c kv.Caller) (string, kv.Header, 
 	if ttl == 0 {
 		ttl = SimpleTokenTTL
 	}
-	// As in etcd, the token contains the applied index. mayBeNewer reads this index.
+	// As in etcd, the token ends with the applied log index. Another member can thus see that the token is newer than its own state;
+	// see mayBeNewer.
 	token := fmt.Sprintf("%s.%d", randomLetters(simpleLetters), status.Applied)
 	h, err := g.auth.AddToken(ctx, kv.LoginToken{ID: sha256.Sum256([]byte(token)), Caller: c, TTL: ttl})
 	return token, h, err
@@ -82,8 +83,8 @@ func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 		return
 	}
 	go func() {
-		// Authenticate regularly, so that the token does not expire. This renews the token only after half of its TTL has passed. An
-		// interval of TTL/8 leaves time for several attempts.
+		// Authenticate regularly to keep the login token alive. Authentication renews a token only in the second half of its TTL. An
+		// interval of TTL/8 gives several attempts in that half.
 		for retry.Sleep(ctx, cmp.Or(g.cfg.Tokens.ttl, SimpleTokenTTL)/8) {
 			// Ignore the error: if the token is invalid, the next store call of the request fails anyway.
 			_, _ = g.caller(ctx, c)
@@ -109,10 +110,10 @@ func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error)
 	return g.auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
-// mayBeNewer reports whether the token may have been issued after the last entry that this member has applied. The member may then not
-// even know that authentication is on.
+// mayBeNewer reports whether this member's state may be too old to know the token. Such a state may even show authentication as off.
 //
-// For etcd's simple tokens, it compares the log index at the end of the token. For access tokens and JWTs, it always returns true.
+// etcd's simple tokens end with a log index, which is compared with the applied index. For access tokens and JWTs, the result is always
+// true.
 func (g *Gate) mayBeNewer(token string) bool {
 	if strings.HasPrefix(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix) ||
 		g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {

@@ -11,7 +11,7 @@ import (
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
 // Collecting wraps s so that each read reserves memory for its result. Use it in an HTTP handler that collects the results of several
-// reads. For each key-value pair, the callback returns how many bytes the handler will keep; 0 means that it skips the pair.
+// reads. The callback returns the number of bytes to reserve for one key-value pair, or 0 if the handler discards that pair.
 func Collecting(s Store, text func(*kv.KeyValue) int) Store {
 	return &collectingStore{Store: s, text: text}
 }

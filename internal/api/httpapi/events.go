@@ -298,8 +298,8 @@ func (s *Stream) Close() {
 // closed.
 func (s *Stream) Send(e Event) error { return s.write(e.encode()) }
 
-// SendParts is like Send, but writes the data of a large event in several parts. The callback encode() produces them. It must pass each
-// part except the last to send(). It must return the last part, which must not be empty.
+// SendParts is like Send, but writes a large event in several parts. The callback produces the data by calling send(part) for each part
+// except the last. The callback returns the last part, which must not be empty.
 func (s *Stream) SendParts(id string, encode func(send Parts) (rest []byte)) (err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()

@@ -96,8 +96,10 @@ func (route *Route) rejectBody(r *Request) error {
 
 func (r *Request) isRead() bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
 
-// RejectConditions rejects the headers If-Match and If-None-Match. Call it for resources that have no ETag. As an exception, a read may
-// list ETags in If-None-Match. Caches send such reads, and no ETag can match.
+// RejectConditions returns an error if the request has the header If-Match or If-None-Match. Call it for resources without an ETag.
+//
+// A read with ETags in If-None-Match is allowed, because HTTP caches send such reads. For these resources, that condition is always
+// true.
 func (r *Request) RejectConditions() error {
 	noneMatch := r.Header["If-None-Match"]
 	if len(r.Header["If-Match"]) == 0 && (len(noneMatch) == 0 || r.isRead() && noneMatch[0] != "*") {

@@ -33,9 +33,10 @@ type recentClient struct {
 	last time.Time
 }
 
-// admit tracks the client ID of a request, or returns an error if the user has too many IDs. All users share 2*userLimit slots, one per
-// ID. A user gets another slot only while holding fewer slots than are free. So no user gets more than half, and even several busy
-// users leave some slots free.
+// admit remembers the client ID of a request. It rejects a new ID if the user has too many.
+//
+// There are 2*userLimit slots for the IDs of all users. To get another slot, a user must hold fewer slots than are still free. So one
+// user gets at most half, and even several busy users leave room for others.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -21,8 +21,10 @@ var requestIDPattern = regexp.MustCompile(`^([A-Za-z0-9_-]{16,64}):([1-9][0-9]{0
 // maxIdempotencyKey is the maximum length of the header Idempotency-Key in bytes.
 const maxIdempotencyKey = 255
 
-// admitRequestID returns the [kv.RequestID] with which the store detects retries of this HTTP request. It fails if the user has too
-// many client IDs. Each value of the header Idempotency-Key counts as a separate client ID.
+// admitRequestID returns the [kv.RequestID] with which the store detects retries of this HTTP request.
+//
+// A request ID contains a client ID, and each user may use only a limited number of client IDs. Above that limit, the call fails. Each
+// distinct Idempotency-Key header uses one client ID.
 func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
@@ -64,8 +66,8 @@ func (r *Request) Seed() []byte {
 	return sum[:]
 }
 
-// Repeatable returns a store for writes that are safe to execute twice. A request ID can protect only one write against duplicate
-// execution. Writes through this store carry no request ID, so the ID stays available for a later write.
+// Repeatable returns a store that does not attach the request ID to writes. Use it for writes that are safe to execute twice. The ID
+// can deduplicate only one write, and thus stays available for the write that needs it.
 func (r *Request) Repeatable() Store {
 	if r.once == nil {
 		return r.Store
@@ -73,8 +75,10 @@ func (r *Request) Repeatable() Store {
 	return r.once.Store
 }
 
-// UnlessDone returns refusal, unless r is the retry of a write that has already succeeded. It then returns nil. Call it before
-// rejecting a write, because a retry can conflict with its own first attempt. Pass any key that the client may read and write.
+// UnlessDone returns nil if r repeats a write that has already succeeded. Otherwise it returns the given error. Call it before
+// rejecting a write, because the first attempt may be the reason why a retry fails.
+//
+// The check needs some key that the client may read and write. That key is not changed.
 func (r *Request) UnlessDone(key string, refusal error) error {
 	if r.once == nil {
 		return refusal
@@ -95,8 +99,8 @@ func Never(op kv.Op) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
 }
 
-// onceStore attaches a request ID to each write transaction until one of them returns no error. Reusing the ID after an error is safe,
-// because the store does not remember failed requests.
+// onceStore attaches one request ID to write transactions until one of them completes without an error. Later transactions get no ID. A
+// failed transaction does not use up the ID, because the store does not remember failed requests.
 type onceStore struct {
 	Store
 	id   kv.RequestID

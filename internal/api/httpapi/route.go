@@ -71,10 +71,11 @@ type Route struct {
 	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other routes,
 	// the server calls [Request.RejectConditions].
 	Conditional bool
-	// RequestID is true if the route supports the headers for request IDs. Fence is true if it supports [wire.FenceHeader]. A route
-	// that writes rejects such a header unless it supports it.
+	// RequestID and Fence say whether the route supports the request ID headers and [wire.FenceHeader], respectively. A route that
+	// writes data rejects these headers if it does not support them.
 	//
-	// The request ID protects only the handler's first write transaction, so the handler must make its change there.
+	// Retries are detected only for the handler's first write transaction. The handler must therefore make its change in that
+	// transaction.
 	RequestID, Fence bool
 	// Declaration describes the typed API endpoint ([wire.Endpoint]) that this route implements. It is nil for routes that serve raw
 	// values or event streams.
@@ -84,7 +85,8 @@ type Route struct {
 // TakesRest reports whether r.Path ends with a multi-segment wildcard, such as {key...}.
 func (r *Route) TakesRest() bool { return strings.HasSuffix(r.Path, "...}") }
 
-// Store is a store for one request, with the caller and the limits of the request.
+// Store gives an HTTP handler access to the keys during one request. All calls run with the identity and the resource limits of the
+// requesting client.
 type Store interface {
 	kv.Store
 	kv.CallbackWatcher

@@ -132,8 +132,8 @@ func (id *identity) match(rules []*trust.Rule) (serials []uint64, ttl time.Durat
 	return serials, ttl
 }
 
-// noRule returns the error for a JWT that matches no rule. For the claims that the rules examine, the error shows the values in the JWT.
-// An administrator needs these values to correct the rules, but never sees the JWT of a browser login.
+// noRule returns the error for a JWT that matches no login rule. The error quotes the JWT claims that the rules test. An administrator
+// needs these claims to correct the rules, and cannot otherwise see them for a browser login.
 func (id *identity) noRule(rules []*trust.Rule) error {
 	const maxParts = 8
 	parts := []string{"no rule matches " + id.name}

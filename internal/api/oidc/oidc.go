@@ -100,8 +100,8 @@ type Explanation struct {
 	Decision kv.AccessDecision
 }
 
-// Explain reports whether a login with the JWT would have the access in q. It creates no login. The caller needs the right
-// [kv.ManageAuth].
+// Explain reports whether a client that logs in with the JWT would get the access described by q. It creates no login. It requires the
+// [kv.ManageAuth] right.
 func (s *Service) Explain(ctx context.Context, jwt string, q *kv.AccessQuery) (e Explanation, err error) {
 	issuers, rules, err := s.store.ReadTrust(ctx)
 	if err != nil {

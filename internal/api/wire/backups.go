@@ -20,13 +20,12 @@ type Backups struct {
 	Problem           string   `json:"problem" doc:"The reason why backups fail or are too old; empty if there is no problem."`
 }
 
-// maxUploadAge is the time after which the next backup upload is overdue. Even an idle cluster uploads every five minutes. A full
-// backup is overdue after twice the backup interval plus maxUploadAge. The alerts use the same limits.
+// maxUploadAge decides when backups count as overdue, as in the alerts. The newest upload must not be older than this; even an idle
+// cluster uploads every five minutes. For full backups, the maximum age is 2*(backup interval) + maxUploadAge.
 const maxUploadAge = 10 * time.Minute
 
-// fromBackups returns the state of the scheduled backups, or nil if no member has scheduled backups. It prefers the status report of
-// the leader, because only the leader checks the backup destination. If that status report is missing, it uses the one with the most
-// recent backup upload, which comes from a former leader.
+// fromBackups returns the state of the scheduled backups, or nil if none are configured. It uses the leader's statistics, because only
+// the leader checks the backup destination. If they are unavailable, it uses those of the member that uploaded most recently.
 func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	var all kv.BackupStats
 	var leader *kv.MemberOverview
@@ -128,9 +127,8 @@ func ignoredSettings(o *kv.Overview) (notes []string) {
 	return notes
 }
 
-// backupNotes returns the warnings about backups for the cluster status. They describe the current problem of the backups, the members
-// that cannot use the backup destination, and the member settings that the cluster's backup schedule overrides. The result is nil if b
-// is nil.
+// backupNotes returns the backup warnings for the cluster status, or nil if b is nil. It warns if backups fail, or if a member cannot
+// use the backup storage. It also warns if the cluster's backup schedule overrides a member's local settings.
 func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	if b == nil {
 		return nil

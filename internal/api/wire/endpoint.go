@@ -20,7 +20,7 @@ import (
 //	schema  further keywords of JSON Schema in YAML, as in "minimum: 1, maximum: 9"
 type Endpoint[Request, Response any] Spec
 
-// None is the request of an endpoint without a request body.
+// None is the request type for HTTP endpoints that take no request body.
 type None struct{}
 
 // Spec describes an [Endpoint] of the HTTP API, except for the Go types of its request and response.

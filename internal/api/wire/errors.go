@@ -17,8 +17,8 @@ type errorRow struct {
 	// errors.
 	reason string
 	grpc   grpcStatus
-	// sendMessage is true if the details of the gRPC status must always include the error's text. Clients that do not know this error
-	// need the text.
+	// sendMessage is true if the details of the gRPC status must always include the error message. A client that does not recognize the
+	// error's reason string depends on that message.
 	sendMessage bool
 	// http is the HTTP status of the error. If it is 0, the status is derived from the error's code; see codeTable.
 	http int

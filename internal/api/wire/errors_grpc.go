@@ -31,8 +31,8 @@ type grpcStatus struct {
 	messages []string
 }
 
-// etcd describes how gRPC transmits an error that both Concord and etcd have. Concord sends the first argument. The other arguments are
-// variants that etcd can send. Clients recognize all of them by their message text, so the status needs no extra identifier.
+// etcd defines the gRPC status of an error that also exists in etcd. Concord sends the first argument. The other arguments are variants
+// that an etcd server may send. Clients recognize the error by any of these message texts.
 func etcd(sent error, alternatives ...error) grpcStatus {
 	s := grpcStatus{status: sent}
 	for _, err := range append(alternatives, sent) {
@@ -41,9 +41,8 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// The function like() declares the gRPC status for an error that clients cannot identify by the status alone. This applies if two
-// errors share a status, or if etcd does not have the error. The status is therefore sent with a string in its details that identifies
-// the error.
+// like() declares a gRPC status that is not enough to identify an error. Use it if two errors share a status, or if etcd lacks the
+// error. The server then adds an identifying string to the status details.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
 // ownStatus returns a gRPC status with the code and the message of err. The message gets the same prefix as etcd's messages.

@@ -15,8 +15,8 @@ import (
 // exactly this message as proof that the write was not executed.
 func RepeatStatus() error { return status.Error(codes.Unavailable, "there is no connection available") }
 
-// NeedsRepeatStatus reports whether the server must answer with [RepeatStatus] to make the client retry a rejected call. etcd's Go
-// client needs this, except for reads and Status calls. It retries those anyway, so they can get an error that names the real cause.
+// NeedsRepeatStatus reports whether the client retries a rejected call only if the error is [RepeatStatus]. This is true for most calls
+// from etcd's Go client. That client retries Range, Status and List calls anyway, so the server can return the real error for them.
 func NeedsRepeatStatus(ctx context.Context, method string) bool {
 	reads := method == pb.KV_Range_FullMethodName || strings.HasSuffix(method, "/Status") || strings.HasSuffix(method, "List")
 	return !reads && len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0

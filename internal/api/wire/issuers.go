@@ -20,8 +20,8 @@ var (
 		Summary: "Start a login with the authorization code flow. The member stores nothing.",
 	}
 	FinishBrowserLogin = Endpoint[BrowserLoginEnd, ExternalLogin]{
-		// The path must be directly below /v1. This route sets the login cookie, and a browser sends that cookie only to paths below
-		// the route's parent; see loginPath.
+		// Keep this path directly below /v1. The response sets the login cookie, and browsers limit that cookie to the parent of this
+		// path. With /v1 as the parent, the cookie is valid for the whole API; see loginPath.
 		Method: http.MethodPost, Path: "/v1/sso-finish", Public: true,
 		Summary:     "Exchange the response of the issuer for a token.",
 		Description: `With the header "` + CookieHeader + `: true", the token is only stored in the login cookie.`,

@@ -112,7 +112,7 @@ type PlannedWrite struct {
 	ValueBase64 []byte  `json:"value_base64,omitempty" doc:"Replaces value if the value is not valid UTF-8."`
 }
 
-// FromWrites returns the JSON form of those operations in ops that the schema of a key prefix can reject: puts that set a value, and
+// FromWrites converts ops to JSON for a schema check. It keeps only the operations that a schema can reject: puts that set a value, and
 // deletions of single keys.
 func FromWrites(ops []kv.Op) PlannedWrites {
 	all := []PlannedWrite{}

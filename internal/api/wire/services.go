@@ -98,7 +98,7 @@ type Services struct {
 	Services []service.Service `json:"services"`
 }
 
-// Registered is an instance that a request has registered.
+// Registered is the response to the registration of a service instance.
 type Registered struct {
 	_ struct{} `schema:"additionalProperties: false"`
 	service.Instance

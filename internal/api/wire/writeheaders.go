@@ -17,13 +17,12 @@ const (
 	FenceHeader       = "Concord-Fence"
 )
 
-// RequestIDParam is a query parameter that can replace [RequestIDHeader]. A member of version 0.2.0 supports no request IDs:
-// it silently ignores the header, but rejects a request with the parameter.
+// RequestIDParam is a query parameter with the same meaning as [RequestIDHeader]. It is safer with members of version 0.2.0, which do
+// not support request IDs. Such a member rejects the parameter, but would silently ignore the header.
 const RequestIDParam = "request-id"
 
-// httpClientMark is the prefix of the client IDs that the server derives for HTTP requests. Members save write results by client ID, to
-// answer retries. A gRPC caller chooses its own ID, and could thus read the saved results of an HTTP user. To prevent this, the gRPC
-// API rejects IDs with this prefix.
+// httpClientMark is a prefix of client IDs that is reserved for HTTP requests. The gRPC API rejects IDs with this prefix. Otherwise, a
+// gRPC caller could fake a retry of an HTTP user's write, and would receive the saved result of that write.
 const httpClientMark = "\xffhttp"
 
 // HTTPClientID derives the [kv.RequestID.Client] from a user and the client name that this user has chosen. All members and all

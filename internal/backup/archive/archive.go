@@ -30,7 +30,7 @@ var (
 // Recipients are the public keys for which a backup is encrypted. Each private key can decrypt it.
 type Recipients []age.Recipient
 
-// Fingerprint identifies the set of keys. It is 0 only for the empty set.
+// Fingerprint returns a short hash of the public keys in r. It is 0 only if r is empty.
 func (r Recipients) Fingerprint() uint32 {
 	if len(r) == 0 {
 		return 0

@@ -67,8 +67,8 @@ func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) 
 			return access, err
 		}
 		if err := os.Chmod(dir, groupDir); err != nil {
-			// Continue without permissions for the Unix group. If another member then cannot use the directory, its periodic test of
-			// the backup destination reports this.
+			// The directory cannot be shared with its Unix group, so continue without sharing it. Each member regularly tests its
+			// access to the backups, and will report any resulting problem.
 			return access, vfs.OS().MkdirAll(filepath.Dir(d.path(name)))
 		}
 	}

@@ -37,10 +37,11 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	return err
 }
 
-// upload writes one object to a bucket: a small one with one request, a large one in parts. Only the failed request is retried.
+// upload writes one object to an S3 bucket. A small object needs one request. A large one is sent in parts, and each part is retried
+// separately.
 //
-// minio.Client.PutObject is too costly here. For each object of unknown size, it makes three requests and allocates a buffer for a
-// whole part.
+// This is cheaper than minio.Client.PutObject. If the size is unknown, PutObject needs three requests and a part-sized buffer even for
+// a small object.
 type upload struct {
 	ctx    context.Context
 	bucket *bucket

@@ -120,10 +120,11 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 
 // mergePass selects the work of one call of merge.
 type mergePass struct {
-	// If extraKeys is true, this pass over the keys deletes or counts the keys that exist only in the target store; see handleExtra.
+	// extraKeys enables the handling of keys that exist in the target store but not in the source. They are deleted or only counted;
+	// see handleExtra.
 	extraKeys bool
-	// sourceKeys makes this pass copy all keys of the source store. If it is false, the pass makes only writes that free space in the
-	// target store. These replace a value with a shorter one, for keys without a lease.
+	// If sourceKeys is true, this pass copies all keys from the source store. Otherwise, the pass only frees space in the target store:
+	// it copies a key only if its value gets shorter and it has no lease.
 	sourceKeys bool
 }
 

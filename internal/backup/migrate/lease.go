@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// errLeaseEnded means that a lease has expired or was revoked in the running source,
-// which has also deleted its keys.
+// errLeaseEnded means that a lease in the source store has expired or was revoked during the migration. The lease's keys no longer
+// exist there.
 var errLeaseEnded = errors.New("the lease has ended")
 
 // leases copies leases to the target store for a Copier. Each copy gets the ID and the full TTL of the original, not its remaining
@@ -37,8 +37,8 @@ type leases struct {
 // copied describes a source lease that also exists in the target store. granted is true if the Copier has created it there.
 type copied struct{ granted bool }
 
-// renewal records when a migrated lease will expire in the target store. The deadline explains why a lease has disappeared there:
-// before the deadline, a client has revoked it; afterwards, it counts as expired.
+// renewal records when a copied lease will expire in the target store. If the lease disappears before that time, a client must have
+// revoked it.
 type renewal struct {
 	deadline time.Time
 	expired  bool // stays true after a new grant, which does not restore the keys
@@ -160,8 +160,8 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// wasGranted reports whether this migration has created the lease in the target store. If so, the lease's keys must be written even if
-// an earlier read has found them there. They may since have expired with an older lease that had the same ID.
+// wasGranted reports whether this migration has created the lease in the target store. If so, copy the lease's keys even if they seemed
+// to exist in the target. An earlier lease with the same ID may have expired there, which deleted these keys.
 func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

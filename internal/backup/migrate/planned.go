@@ -22,8 +22,8 @@ func (p *Plan) deletes(k *kv.KeyValue) bool {
 	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !exempt
 }
 
-// leavesKeys reports whether the target store will have any key in the given range after the current copy step (c.step). The range must
-// be a single key or a prefix.
+// leavesKeys predicts whether the target store will contain any key in the given range, once the pending writes (c.step) are done. The
+// range must be a single key or a prefix.
 func (c *Copier) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
 	if kv.OverlapsPrefix(key, end, string(c.plan.Prefix)) {
 		first, last := key, end

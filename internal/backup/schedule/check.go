@@ -17,10 +17,9 @@ const (
 	objectsPerPage = 1000
 	// idleChecks multiplies the interval between checks of the stored backups while the cluster is idle.
 	idleChecks = 3
-	// comparedObjects is the number of recent log backups that are checked for divergence from the local Raft log. The check compares
-	// only the checksum of each backup's last entry.
-	//
-	// One backup is not enough. It may end with the first entry of a term, which can be identical even in diverged logs.
+	// comparedObjects is how many recent log backups are compared with the local Raft log, to detect diverged logs. Only the checksum
+	// of each backup's last entry is compared. A single comparison could miss a divergence: the first entry of a term can be identical
+	// in diverged logs.
 	comparedObjects = 8
 )
 
@@ -75,8 +74,8 @@ func (t *term) list(ctx context.Context) error {
 	return nil
 }
 
-// checkDue reports whether the leader should check the stored backups before it uploads more log entries. The interval between checks
-// grows with the number of backup files. This keeps the average cost at about two storage requests per upload.
+// checkDue reports whether the leader should check the stored backups before it uploads more log entries. With many backup files, a
+// check needs more requests, so checks run less often. On average, they cost about two storage requests per upload.
 func (t *term) checkDue() bool {
 	period := t.UploadInterval * time.Duration(1+len(t.checks.sizes)/objectsPerPage)
 	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
@@ -99,9 +98,9 @@ func (t *term) check(ctx context.Context) error {
 	t.checks.last = began
 	s := branches.Get(t.branch)
 	latest := branches.Latest()
-	// Each copy of a cluster writes its own numbered sequence of backups, called a branch; see [series.Branches]. A higher number thus
-	// means that another copy uses this destination. Start a new branch only after that copy has stopped. Otherwise, the two copies
-	// would take turns creating branches forever.
+	// Detect a clone of this cluster that writes backups to the same destination. Its backups have a higher branch number; see
+	// [series.Branches]. Switch to an even higher number only after the clone has stopped. Otherwise, both clusters would keep raising
+	// their numbers forever.
 	hasCopy := latest.Branch > t.branch
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
 	if t.diverges(s, now.Index) || copyStopped {
@@ -121,8 +120,8 @@ func (t *term) check(ctx context.Context) error {
 	return nil
 }
 
-// diverges reports whether the backups in s come from a different Raft log than this member's. The second argument is the commit index.
-// Read it after listing the backups, so that no backup of this log can have a higher index.
+// diverges reports whether the backups in s come from a different Raft log than this member's. A backup beyond the given commit index
+// counts as different. The caller must therefore read the commit index after it has listed the backups.
 func (t *term) diverges(s *series.Series, committed uint64) bool {
 	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
 	return slices.ContainsFunc(recent, func(o series.Object) bool {
@@ -174,8 +173,8 @@ func (t *term) startBranch(branches series.Branches) {
 		"or such a copy has used the destination", t.Store))
 }
 
-// requestFull schedules a full backup. Call it if the stored backups cannot restore the current state. The member's status then shows
-// the cause, and no longer shows the times of the last backup and upload.
+// requestFull schedules a full backup because the stored backups cannot restore the current state. In the member's status, it reports
+// the given cause and clears the times of the last backup and upload.
 func (t *term) requestFull(cause error) {
 	c := &t.checks
 	c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause())

@@ -65,7 +65,7 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 		t.verified = o
 		t.logBytes -= logBytes
 		t.checks.sizes[o.Name()] = o.Size
-		// Reset both times, so that the next check of the destination and the next deletion of expired objects are due at once.
+		// After a full backup, check the backup destination and delete expired backups right away. Zero times make both tasks due.
 		t.checks.last = time.Time{}
 		t.inspection.next = time.Time{}
 		t.Logger.Info("stored and verified a full backup", "destination", t.Store.String(), "object", o.Name(), "bytes", o.Size)
@@ -76,10 +76,10 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 	t.result(ctx, fullBackup, err)
 }
 
-// createFull uploads a full backup and its checksum file. To back up a new snapshot, set only o.Branch.
+// createFull uploads a snapshot as a full backup with a checksum file. For the first attempt, set only o.Branch.
 //
-// After an error, pass the returned Object to retry with the same snapshot. If the returned Object is zero, a retry needs a new
-// snapshot.
+// To retry a failed upload with the same snapshot, pass the returned Object as o. The returned Object is zero if there is no snapshot
+// to reuse.
 func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
 	if !o.Full {
 		o, err = t.takeSnapshot(ctx, o.Branch)

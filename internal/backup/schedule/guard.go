@@ -10,9 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// guardedStore wraps a backup destination, and blocks unsafe writes and deletions. They are unsafe after the backup settings have
-// changed, because the encryption keys may be outdated. They are also unsafe if the directory may be the wrong one, because its marker
-// file is missing; see markerText.
+// guardedStore wraps the backup storage, and rejects writes and deletions in two cases. First, the backup settings have changed, so the
+// encryption keys may be outdated. Second, the file that identifies the backup directory is missing, so the directory may be the wrong
+// one; see markerText.
 type guardedStore struct {
 	destination.Store
 	host   Host
@@ -52,8 +52,8 @@ func (g *guardedStore) Delete(ctx context.Context, name string) error {
 	return g.Store.Delete(ctx, name)
 }
 
-// List fails if the marker file is missing, as Put and Delete do. Otherwise, the leader would see an unmounted directory as empty, and
-// conclude that its backups are lost.
+// List, like Put and Delete, fails if the backup directory lacks the file that identifies it; see markerText. Without this check, an
+// unmounted directory would look empty, and the leader would consider its backups lost.
 func (g *guardedStore) List(ctx context.Context, dir, after string) ([]destination.Object, error) {
 	if err := g.check(ctx); err != nil {
 		return nil, err

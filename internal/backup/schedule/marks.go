@@ -46,8 +46,8 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 		if m.Index < last.Index {
 			return last
 		}
-		// Keep the recorded times at least 2 ms apart. This leaves room for the time of a full backup, which timeOf may place 1 ms
-		// before a recorded time.
+		// Keep the timestamps in this list at least 2 ms apart. The timestamp of a full backup must fit between any two of them; see
+		// timeOf.
 		earliest := last.Time.Add(2 * time.Millisecond)
 		if m.Time.Before(earliest) && earliest.Sub(m.Time) < maxClockStep {
 			m.Time = earliest
@@ -78,8 +78,8 @@ func (l *markList) thin() {
 	l.marks = slices.Delete(kept, 0, max(0, len(kept)-limit))
 }
 
-// extend records that the cluster's state has not changed up to the given time. It appends a copy of the list's last element, with the
-// new time. It returns false instead if the list is empty, or if log entries were applied after that element.
+// extend records that the cluster has been idle since the last restore point. It appends a copy of that point with the given time. It
+// does nothing and returns false if the list is empty, or if the applied index has changed.
 func (l *markList) extend(applied uint64, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,11 +92,11 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the restore points ([series.Mark]) to store in the next backup file. They start after the previous file o, and end
-// with the given Mark.
+// following returns the restore points ([series.Mark]) for the next backup file. They cover the time from the end of the previous file
+// o up to the given Mark.
 //
-// If the cluster was idle after o, one Mark records when the idle period ended. Without it, a restore could not tell an idle period
-// from missing restore points.
+// If there were no writes for a while after o, the result includes the end of that idle time. A restore would otherwise mistake the
+// idle time for missing data.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
@@ -120,10 +120,10 @@ func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	return append(marks, last)
 }
 
-// timeOf chooses a timestamp for the snapshot at the given log index. It is later than all writes in the snapshot, and earlier than the
-// recorded time of any higher index.
+// timeOf chooses a timestamp for the snapshot at the given log index. The timestamp is after all writes in the snapshot, and before the
+// times that l holds for later log indexes.
 //
-// "began" is when the snapshot was requested. "last" is a log position with its time, recorded after the snapshot was taken.
+// Pass the time at which the snapshot was requested, and a [series.Mark] that was recorded after the snapshot.
 func (l *markList) timeOf(index uint64, began time.Time, last series.Mark) time.Time {
 	marks := l.between(index, last)
 	if first := marks[0]; first.Index > index && !first.Time.Before(began.Round(0)) {

@@ -18,8 +18,8 @@ type monitor struct {
 	stored kv.StoredBackupSchedule
 }
 
-// run regularly tests the backup destination until ctx ends. Most tests only list the files that identify the storage; see markerText.
-// Writing is tested at the start, every hour, after a failed test, and after reconnecting to a leader.
+// run regularly tests the backup destination until ctx ends. Most tests only list files. A test also writes to the destination in these
+// cases: at the start, once per hour, after a failed test, and after this member has reconnected to a leader.
 func (m *monitor) run(ctx context.Context, cfg Config) {
 	isDirectory := !destination.IsURL(cfg.Store.String())
 	marker := m.stored.Marker

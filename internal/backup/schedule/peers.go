@@ -18,8 +18,8 @@ import (
 // peers caches the backup settings of all members. These settings can differ if the cluster has no shared backup schedule. The leader
 // then uses encryption and retention that are at least as strong as those of any member.
 type peers struct {
-	// The field "removed" keeps the encryption and retention settings of a deleted backup schedule. The leader still treats these
-	// settings as the minimum for backups.
+	// The field "removed" holds the settings of a backup schedule that was deleted. New backups must still have at least the encryption
+	// and the retention of that schedule.
 	removed kv.BackupSchedule
 	host    Host
 	started time.Time
@@ -126,8 +126,8 @@ func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	return strongest(own, p.removed)
 }
 
-// strongest combines two backup settings. It returns a copy of the first argument, with the longer retention of the two. If the first
-// argument has no encryption recipients, the copy gets those of the second.
+// strongest returns a copy of the first backup schedule that keeps backups at least as long as s does. If the copy has no public keys
+// for encryption, it also gets those of s.
 func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	if len(own.Recipients) == 0 {
 		own.Recipients = s.Recipients

@@ -19,8 +19,8 @@ const prepareTimeout = 20 * time.Second
 func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
 	next := old
 	confirmed := c.Confirm || c.Destination != nil
-	// Check whether an earlier backup schedule was removed together with its settings (interval, encryption and retention). This
-	// happens below feature level 4. At higher levels, a removal keeps these settings, so Interval is not 0.
+	// Detect a backup schedule that was removed below feature level 4. Such a removal also erased the settings for interval, encryption
+	// and retention. Higher levels keep these settings.
 	removedWithoutTrace := old.Destination == "" && old.Version > 0 && old.Interval == 0
 	switch {
 	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):
@@ -35,8 +35,8 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 			"an earlier schedule was removed below feature level 4, so its encryption and retention are unknown; nothing was changed"),
 			"specify the recipients or no encryption, and all four periods of the retention")
 	case old.Destination == "":
-		// Until now, each member has used its own backup settings. Derive the defaults of the new schedule from them, so that
-		// encryption and retention do not become weaker.
+		// The cluster has no stored backup schedule, so each member has used its local backup settings. Base the new schedule on these
+		// settings, so that encryption and retention do not become weaker.
 		p := &peers{host: r.Host}
 		p.refresh(ctx)
 		next.BackupSchedule = p.inherited(r.Own)

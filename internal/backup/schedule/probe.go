@@ -18,11 +18,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// markerText is the content of a marker file. This file has a random name, and identifies a backup directory. The path alone cannot,
-// because it can lead to different storage on each machine.
+// markerText is the content of a marker file, which has a random name. Members that see the same marker file know that they share one
+// backup directory. Equal paths on different machines would not prove this.
 //
-// A member that finds no marker file creates one, and then lists the directory again. Members that start at the same time thus still
-// find a common file.
+// A member that finds no marker file creates one. It then lists the directory again, because another member may have created one at the
+// same time.
 const markerText = "The members of a Concord cluster recognize this storage by the name of this file. Do not delete it.\n"
 
 // maxMarkers limits how many marker files a member reports after it has tested the backup storage. Members compare these files to see

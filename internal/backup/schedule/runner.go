@@ -72,11 +72,11 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// serverMarker says that a schedule's backup bucket is on an S3 server other than AWS. A member without a configured S3 endpoint must
-// then upload nothing. It would upload to AWS, where a stranger may own that bucket name.
+// serverMarker is a special value for the field Marker of a backup schedule: the S3 bucket is not at AWS. It cannot be confused with
+// normal values, which contain no dot.
 //
-// The value is stored in the field that normally names the storage's marker file. Such file names contain no dot, so there is no
-// ambiguity.
+// With this value, only members with a configured S3 endpoint may upload. Other members would default to AWS, where a stranger may own
+// a bucket with the same name.
 const serverMarker = "other.server"
 
 // takeServerMarker removes the prefix serverMarker from s.Marker, and reports whether the prefix was present. The prefix means that the
@@ -86,8 +86,8 @@ func takeServerMarker(s *kv.StoredBackupSchedule) (found bool) {
 	return found
 }
 
-// takeEncryptedMarker reports whether s.Marker has the suffix [machine.EncryptedMarker], and removes it. The suffix means that the
-// schedule was restored from an encrypted backup, but lacks the public keys for the encryption.
+// takeEncryptedMarker removes the suffix [machine.EncryptedMarker] from s.Marker, and reports whether the suffix was present. A restore
+// from an encrypted backup adds the suffix if the restored schedule lacks that backup's public keys.
 func takeEncryptedMarker(s *kv.StoredBackupSchedule) (found bool) {
 	s.Marker, found = strings.CutSuffix(s.Marker, machine.EncryptedMarker)
 	return found
@@ -142,11 +142,10 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	group.Wait()
 }
 
-// config converts a backup schedule to a Config. The intervals in the result are valid even after an error.
+// config converts a backup schedule to a Config. The intervals in the result are valid even after an error. If otherServer is true, the
+// S3 bucket is outside AWS, so this member must have a custom S3 endpoint.
 //
-// Set otherServer if the S3 bucket is hosted outside AWS. This member must then have a custom S3 endpoint.
-//
-// Error messages never quote s.Recipients, because a user may have entered a private key instead of a public key.
+// Errors never quote the public keys in s.Recipients, because a user may have entered a private key by mistake.
 func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err error) {
 	cfg = Config{
 		Interval: s.Interval, Retention: retentionOf(s), Logger: r.Logger,

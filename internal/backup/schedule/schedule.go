@@ -1,8 +1,8 @@
 // Package schedule creates the scheduled backups of a cluster. The leader stores full backups, uploads the log entries between them,
-// and deletes expired objects.
+// and deletes expired backups.
 //
-// A slow destination cannot delay the member. The package only reads existing snapshots and log files; it neither queues data nor holds
-// files back. If a log entry is deleted before its upload, the leader makes a new full backup.
+// Slow backup storage cannot delay the member. This package only reads existing snapshots and log files, and never delays their
+// deletion. If a log entry is deleted before its upload, the leader makes a new full backup.
 package schedule
 
 import (
@@ -72,10 +72,10 @@ type Config struct {
 // tick is the interval at which the leader checks for due backup work, and at which each member records a [series.Mark]: 1 second.
 func (c *Config) tick() time.Duration { return c.UploadInterval / 10 }
 
-// firstPause is the time before the first retry of a failed backup task: 5 seconds.
+// firstPause returns the delay before the first retry of a failed backup task. With the default UploadInterval, it is 5 seconds.
 func (c *Config) firstPause() time.Duration { return c.UploadInterval / 2 }
 
-// maxPause is the longest time between two retries of a backup task that keeps failing: 1 minute.
+// maxPause returns the longest delay between two retries of a failing backup task. With the default UploadInterval, it is 1 minute.
 func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
 
 // idleInterval is the time between two uploads to the backup destination while the cluster has no new log entries: 5 minutes.
@@ -87,7 +87,8 @@ func (c *Config) maxSilence() time.Duration {
 	return c.UploadInterval * (series.MaxSilence / defaultUploadInterval)
 }
 
-// snapshotAge is the maximum age of a snapshot that is reused to retry a failed full backup: 10 minutes.
+// snapshotAge returns how old a snapshot may be if it is reused to retry a failed full backup. With the default UploadInterval, the
+// limit is 10 minutes.
 func (c *Config) snapshotAge() time.Duration { return c.UploadInterval * 60 }
 
 // inspectAfter returns the interval of two maintenance tasks: deleting expired backups, and testing that the backup destination is
@@ -163,8 +164,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// If the applied index is unchanged, there were normally no new writes, and no linearizable read is needed. This shortcut is
-		// unsafe if the process was suspended or has no leader: it may have missed writes.
+		// Try to avoid a linearizable read: an unchanged applied index already shows that there were no new writes. This holds only if
+		// the member knows a leader and was not suspended. Otherwise it may have missed writes.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
 			extended := s.marks.extend(applied, now)

@@ -53,8 +53,8 @@ type term struct {
 // complete reports whether the stored backups can restore the cluster up to the last uploaded log entry.
 func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.needed }
 
-// publish updates the member's status with the times of the last verified backup and the last log upload. It reports a time only if the
-// backups can restore the data of that time.
+// publish updates two times in the member's status: that of the last verified backup, and that of the last log upload. A time is
+// published only if a restore to that time is possible.
 func (t *term) publish() {
 	s := &t.report.stats
 	switch {
@@ -102,16 +102,16 @@ func (t *term) interrupted(ctx context.Context, err error) bool {
 func (t *term) step(ctx context.Context) {
 	t.receive()
 	fullWasDue := t.listed && t.fullDue()
-	// Upload log entries before the Raft log discards them, or the backups would have a gap. The next snapshot will discard all entries
-	// up to the current snapshot. Entries are also at risk if a full backup is due, because it takes a snapshot.
+	// Upload log entries early if the Raft log may soon discard them, so that the backups have no gap. Each new snapshot discards the
+	// entries up to the previous snapshot. A full backup triggers such a snapshot too.
 	_, snapshot := t.member.Indexes()
 	entriesAtRisk := snapshot > t.uploaded.Last || fullWasDue
 	urgent := entriesAtRisk && t.linked && !t.report.fails(uploading)
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// Log entries should be uploaded before a full backup starts. So start a full backup only if it was already due before the upload
-	// above. Do not wait, however, if the existing backups are not enough for a restore up to the last uploaded entry.
+	// Pending log entries should be uploaded before a full backup starts. So a full backup that has only just become due waits for the
+	// next call. It starts at once, however, if the stored backups are incomplete.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)

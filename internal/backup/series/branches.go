@@ -27,8 +27,7 @@ func (b Branches) Get(branch int) *Series {
 	return &Series{Branch: branch}
 }
 
-// Latest returns the backups of the newest version of the Raft log; see [Branches]. It skips versions without backups. If there are no
-// backups at all, it returns an empty [Series].
+// Latest returns the newest [Series] in b that contains a backup. If there is none, it returns an empty Series.
 func (b Branches) Latest() *Series {
 	for _, s := range slices.Backward(b) {
 		if !s.Empty() {
@@ -46,8 +45,8 @@ var ErrConcurrent = errors.New("two copies of the cluster have stored backups at
 // clone of a cluster still runs; see [Branches].
 const MaxSilence = 10 * time.Minute
 
-// At returns the set of backups ([Series]) that the cluster was adding to at the given time. The zero time selects the latest set. No
-// set in b may be empty.
+// At returns the backup [Series] to which the cluster was writing at the given time. The zero time selects the latest Series. Every
+// Series in b must contain a backup.
 func (b Branches) At(at time.Time) (*Series, error) {
 	i := len(b) - 1
 	for i > 0 && !at.IsZero() && b[i].start().After(at) {
@@ -74,9 +73,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 // ran at the same time.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since splits the given branch and all later ones into two lists. The first list has the given branch and its successors, which ran
-// one after the other. The second list has the branches that overlap the first list in time. They come from copies of the cluster that
-// ran in parallel.
+// Since returns the given branch of backups and all later branches, in two lists. The branches in "sequence" were written one after
+// another, starting with the given one. Those in "copies" were written in parallel to them, by copies of the cluster.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {
@@ -105,9 +103,8 @@ func (s *Series) start() time.Time {
 	return s.Fulls[0].From
 }
 
-// Follows reports whether the cluster of b is a successor of another cluster, for example after a restore. It decides by time: the
-// backups in b must start after the other cluster's backups end. An overlap below MaxSilence is allowed. A longer one means that both
-// clusters ran side by side.
+// Follows compares the backup times of two clusters. It reports whether the backups in b begin after those in the argument end, as they
+// do after a restore. An overlap shorter than MaxSilence is tolerated. A longer overlap means that both clusters ran at the same time.
 func (b Branches) Follows(earlier Branches) bool {
 	began := b[0].start()
 	earlierEnd := earlier.Latest().Newest().To

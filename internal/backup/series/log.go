@@ -54,8 +54,8 @@ func EntrySum(e *wal.Entry) uint32 {
 	return crc32.Update(uint32(position^position>>32), castagnoli, e.Data)
 }
 
-// WriteLog writes a backup of the log entries o.First to o.Last to w. The given marks, which map log indexes to times, go into the
-// header. The callback read must return at least one entry: consecutive entries that start at lo and end before hi.
+// WriteLog writes a backup of the log entries o.First to o.Last to w. The header stores the given marks, which map log indexes to
+// times. read(lo, hi) must return the entries in [lo, hi). It may stop early, but must return at least the first one.
 func WriteLog(w io.Writer, o Object, marks []Mark, read func(lo, hi uint64) ([]wal.Entry, error)) error {
 	b := le.AppendUint32([]byte(logMagic), logVersion)
 	b = le.AppendUint64(b, uint64(o.Cluster))

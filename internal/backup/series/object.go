@@ -35,7 +35,7 @@ type Object struct {
 	// First is then Last+1. For a full backup, only Last is set.
 	First, Last uint64
 	Term        uint64
-	// From and To limit the period to which this backup file can restore the cluster. Both are in whole milliseconds.
+	// This backup file can restore the cluster to times between From and To. Both have millisecond precision.
 	From, To time.Time
 	Sum      uint32
 	// Keys is the fingerprint of the public keys for which the object is encrypted, or 0 if the object is not encrypted.
@@ -114,8 +114,8 @@ func parseName(name string) (o Object, ok bool) {
 	return o, o.Full || validRange
 }
 
-// Series contains the full backups and the uploads of log entries that come from one Raft log of a cluster. A cluster has several Series if
-// its log has diverged; see [Branches].
+// Series contains the backups of one Raft log: full backups, and uploaded log entries. A cluster begins a new Series when it starts
+// from an old copy of its data; see [Branches].
 type Series struct {
 	Cluster kv.ClusterID
 	Branch  int
@@ -159,8 +159,8 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but skips old backups of the Raft log. The listed log starts at the newest verified full backup in the
-// given branch (sequence of backups; see [Branches]). If the branch number is too high, the latest branch is used.
+// ListRecent is like [List], but omits the log uploads from before the newest verified full backup. It looks for that full backup in
+// the branch with the given number; see [Branches]. If the number is too high, it uses the latest branch.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {

@@ -57,8 +57,8 @@ func (s *Series) Chain(base Object) []Object {
 	return append([]Object{base}, s.chain().follow(base, noLimit)...)
 }
 
-// End returns the last log backup that follows the given base backup without a gap; see [Series.Chain]. It also returns the total size
-// of the log backups up to that one. If no log backup follows, it returns the base backup.
+// End returns the last uploaded log file that can be replayed on top of the given backup without a gap; see [Series.Chain]. It also
+// returns the total size of the log files to replay. If there are none, it returns the given backup.
 func (s *Series) End(base Object) (end Object, size int64) {
 	end = base
 	for _, upload := range s.chain().follow(base, noLimit) {

@@ -28,8 +28,8 @@ type Reader struct {
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
-	// UnknownUntil is normally zero. If it is set, the backups do not show when each change between Time and UnknownUntil happened. The
-	// rebuilt state may then lack some changes from before the requested time.
+	// UnknownUntil is normally zero. Otherwise, the backups have no exact times for the changes between Rebuilt.Time and UnknownUntil.
+	// The rebuilt state may lack such a change, even one made before the requested restore time.
 	UnknownUntil time.Time
 	// Ambiguous is true if the clock of a member was wrong, with the result that more than one state matches the requested time.
 	Ambiguous bool
@@ -88,8 +88,8 @@ func (r *Reader) tooEarly(cause string) error {
 
 var errMisplaced = errors.New("its content belongs to another name")
 
-// tolerance applies when a user asks to restore a point in time that falls into a gap in the backups. The request is still accepted if
-// that point is at most this long after the gap's start. Users can thus round up to a whole second.
+// tolerance is how far the requested time of a restore may reach into a period that no backup covers. It lets users round the time up
+// to a whole second.
 const tolerance = time.Second
 
 // Rebuild returns the last state at or before the time at, or the newest state if at is zero. While it applies log entries, it
@@ -154,8 +154,8 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// The cause may be a missing decryption key, and older backups may use another one. Try again without the backups that are
-		// encrypted with the same keys as the newest full backup.
+		// The rebuild may have failed because a decryption key is missing. Older backups may be encrypted differently. So retry with
+		// only those backups whose encryption keys differ from those of the newest full backup.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -173,11 +173,10 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the log position up to which a restore must replay entries to reach the given time. It searches the backup file that
-// "target" names. For a full backup, the position has no state hash (0).
+// findStop returns the last log position that a restore to the given time must replay. It searches the backup file of the argument
+// "target". If that is a full backup, the state hash in the result is 0.
 //
-// If the backups do not cover that time, findStop returns an error together with a position. The caller can still try to replay up to
-// there.
+// If the backups do not cover the time, findStop returns an error, but also a position that the caller can try.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
 	if !target.Full {
@@ -213,15 +212,15 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 	return marks, err
 }
 
-// maxMarkAge is the tolerance of a point-in-time restore. A restore point ([Mark]) counts as exact if it is at most this much older
-// than the requested time. A small value suffices, because members record a Mark every second, and at the end of an idle period.
+// maxMarkAge is the tolerance of a point-in-time restore. The restore counts as exact if the restored state is at most maxMarkAge older
+// than the requested time. A small value is enough, because members record a restore point ([Mark]) every second, and at the end of an
+// idle period.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil checks whether a point-in-time restore may lack changes from before the requested time. If so, it returns the time of
-// the next restore point, and otherwise zero.
+// unknownUntil returns the time of the next restore point if a point-in-time restore may be incomplete, and otherwise zero.
 //
-// The restored [Mark] can be much older than the requested time. This is fine if the cluster was idle. But if the member that makes the
-// backups was stopped or disconnected, it has dated some changes too late.
+// The risk exists if the chosen restore point is much older than the requested time, and the cluster was not idle. The member that
+// makes the backups may have been stopped or disconnected. Changes from that period then have timestamps that are too late.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
@@ -271,8 +270,9 @@ func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 	})
 }
 
-// advance replays log entries into b, up to stop.Index. It uses the entries that were uploaded after the given full backup. It compares
-// b with each state hash that was saved with these entries. b.Time becomes the time of the last matching hash, even after an error.
+// advance updates the restored state b to the log index stop.Index. It applies the log entries that were uploaded after the given full
+// backup. On the way, it verifies b against the state hashes stored in the backups. Even after an error, b.Time is the time of the last
+// verified state.
 func (r *Reader) advance(ctx context.Context, b *Rebuilt, base Object, stop Mark) error {
 	if err := r.replay(ctx, b, r.Series.chain().follow(base, stop.Index), stop.Index); err != nil {
 		return err
@@ -323,8 +323,8 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	// A restore now has all entries that it needs, so skip the rest of the file. Damage there must not fail the restore: an earlier
-	// [LimitError] may have told the user that these entries can be restored. Only [Reader.Verify] reads to the end.
+	// The restore has all entries that it needs, so do not read the rest of the file. The rest may be damaged, but a [LimitError] may
+	// have promised the user that a restore up to here works. Only [Reader.Verify] reads to the end.
 	if last < noLimit {
 		return nil
 	}

@@ -15,10 +15,10 @@ type Retention struct {
 	Daily, Weekly, Monthly int
 }
 
-// Expired returns the names of the backup objects to delete under the retention policy r. Delete them in the returned order, so that an
-// interruption is safe. The other arguments are the time between full backups and the leader's Raft term.
+// Expired returns the names of the backup objects that the retention policy r no longer keeps. Delete them in this order, so that an
+// interruption is safe. Pass the interval between full backups, and the leader's Raft term.
 //
-// The result does not depend on the current time, so nothing expires while backups fail.
+// The current time is not used. So if new backups keep failing, the old ones do not expire.
 func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (names []string) {
 	for _, l := range s.leftovers {
 		if l.term < term {
@@ -51,10 +51,10 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 	return names
 }
 
-// oldestBase returns the oldest full backup that point-in-time restores need. The backups must be sorted, newest first. The argument
-// "all" says how far restores must reach back from the newest backup.
+// oldestBase returns the oldest full backup that must be kept for point-in-time restores. The backups must be sorted, newest first. The
+// parameter "all" is the retention period, counted back from the newest backup.
 //
-// The time between two backups counts as at most twice the backup interval. Otherwise, one outage or clock jump could make all older
+// A gap between two backups uses up at most 2*interval of this period. Otherwise, one long outage or clock jump could make all older
 // backups expire.
 func oldestBase(verified []Object, all, interval time.Duration) Object {
 	i := 0

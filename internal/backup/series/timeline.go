@@ -11,8 +11,8 @@ import (
 // state, and can be wrong.
 type moment struct {
 	Object
-	// index is the log index of this restore point. If the backup file was not downloaded, it is the file's last index, taken from the
-	// file name.
+	// index is the Raft log index of this restorable state. If the backup file was not downloaded, it is the index of the file's last
+	// entry, which the file name contains.
 	index uint64
 	time  time.Time
 	// ambiguous is true if the requested time matches more than one position in the log, because a clock was wrong. Only
@@ -20,8 +20,8 @@ type moment struct {
 	ambiguous bool
 }
 
-// timeline lists the restore points in the given backup files, in log order. For most files, it uses only the time range in the file
-// name. If a file may cover the requested time, timeline downloads its exact restore points; see [Mark].
+// timeline lists the points in time to which the given backup files can restore the cluster, in log order. Most times are taken from
+// the file names. Exact times ([Mark]) are downloaded only for files that may cover the requested time.
 func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (moments []moment) {
 	for _, o := range objects {
 		spans := !o.From.After(at) && o.To.After(at)
@@ -52,8 +52,8 @@ const maxClockSkew = time.Minute
 // withoutClocksAhead removes the restore points whose timestamps come from a clock that was ahead. It detects them by a forward jump in
 // time, followed by a backward jump of at most the same size. For example, from 10:00, 15:00, 15:01, 10:02 it removes 15:00 and 15:01.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// "rising" holds the indexes of the kept restore points whose timestamps increase. It omits points from a clock that was behind.
-	// Otherwise, the later correction of that clock would be mistaken for a jump into the future.
+	// Search for forward jumps only among restore points with increasing times; this slice holds their indexes in the result. For
+	// example, in 10:00, 5:00, 10:02, one clock was behind. The step from 5:00 to 10:02 must not count as a jump.
 	var rising []int
 	for _, m := range moments {
 		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
@@ -93,11 +93,11 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier detects that the clock was set back while backups were made. It reports whether a restore point before target has a
-// timestamp well after the requested time.
+// passedEarlier reports whether the clock had already passed the requested time before the restore point "target". This means that the
+// clock was set back between backups.
 //
-// It ignores timestamps that exceed the one of the last restore point. Otherwise, a clock that was once a year ahead would cause
-// warnings for a year.
+// Timestamps later than that of the last restore point are ignored. Otherwise, a clock that was once a year ahead would cause warnings
+// for a year.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
@@ -105,11 +105,11 @@ func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	})
 }
 
-// lastPass returns the restore point that was current at the given time. If a clock has jumped backward, that time occurs more than
-// once in the log. The last occurrence is used.
+// lastPass returns the restore point that was current at the given time. If a clock was set back, several points can match, and the
+// last one wins.
 //
-// An occurrence does not count if a clock that was behind only jumped forward over the given time. That restore point contains writes
-// that really happened later.
+// A point is skipped if its clock was behind and then jumped past the given time. Despite its timestamp, such a point contains later
+// writes.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
@@ -132,8 +132,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	return target, ok
 }
 
-// hasRival reports whether the requested restore time is ambiguous. After a clock has jumped backward, the same time occurs twice in
-// the backups. A second state can then match this time as well as the target does.
+// hasRival reports whether the requested restore time matches another backed-up state besides the target. This can happen after a clock
+// has jumped backward, because the same time then occurs twice.
 func hasRival(moments []moment, target moment, at time.Time) bool {
 	var jumps, jumpsBeforeTarget int
 	var fitting []int // the number of backward jumps before each moment that fits

@@ -46,8 +46,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 			}
 			b.Close()
 		}
-		// Skip an older backup that was encrypted for other keys. The error alone does not prove this, because a damaged encryption
-		// header causes the same error. So also check the key fingerprints in the object names.
+		// Skip an older backup if its decryption key is not available. A damaged encryption header causes the same error as a missing
+		// key. To tell the two apart, also check the key fingerprints in the backup's file names.
 		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
 		switch {
 		case lacksKey && !isLast && slices.ContainsFunc(append(logs, base), hasOtherKeys):
@@ -64,8 +64,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	return nil, r.withLastTime(ctx, errors.Join(errs...))
 }
 
-// withLastTime wraps the error of a failed backup verification, and adds the latest time that can still be restored. That time can be
-// after the damaged backup file, because a restore does not need every file.
+// withLastTime extends the error of a failed backup verification. It adds the latest point in time to which the cluster can still be
+// restored. A trial restore finds that time, because a restore may not need the damaged file at all.
 func (r *Reader) withLastTime(ctx context.Context, cause error) error {
 	b, err := r.Rebuild(ctx, time.Time{})
 	if err == nil {

@@ -25,11 +25,10 @@ type Machine struct {
 	// the machine has created new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
-	// Token is the root token that was saved with the cryptographic keys in KeysDir, or "". If the backup contains this token, the
-	// backup was made with the same keys. If not, the restore revokes the root tokens of the other machines.
+	// Token is the root token found in KeysDir, or "". If the backup contains this token, the cryptographic keys in KeysDir belong to
+	// the backed-up cluster. If the backup lacks it, the restore revokes the root tokens of all other machines.
 	Token string
-	// Pod is true for a restore in a Kubernetes pod. Pods have no per-machine root token. Instead, the member registers the root token
-	// from its Kubernetes secret.
+	// Pod is true for a restore in a Kubernetes pod. A pod has no root token of its own; it registers the one in its Kubernetes Secret.
 	Pod bool
 }
 
@@ -70,17 +69,17 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*ba
 	return state, nil
 }
 
-// settleAccess decides which credentials and permissions are valid in the restored cluster. Some may have been revoked after the
-// backup, so it also examines other sets of backups.
+// settleAccess decides which credentials and permissions are valid in the restored cluster. To find later revocations, it also examines
+// backups other than the restored one.
 //
-// The slice "others" must hold the newest state from each of these sets. Its order is s.earlier, s.copies, s.later, s.following.
+// The slice "others" must hold the newest state of each backup set in s.earlier, s.copies, s.later and s.following, in this order.
 func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// s.earlier contains backups from before the cluster was rolled back to old data; see [series.Branches]. The rollback may have
-	// undone revocations, but these backups cannot prove it. A credential that is missing there may simply have been created later. So
-	// only print a warning.
+	// The cluster was once restarted from old data, which may have made revoked credentials valid again. s.earlier holds the backups
+	// from before that restart; see [series.Branches]. Only print a warning. A credential that these backups lack may have been
+	// revoked, but it may also just be newer.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -106,8 +105,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// With --newest-access, the restored state already has the newest credentials. The backup l may be too old to contain all of
-		// them. Ignore its list of credentials, or the missing ones would wrongly be revoked.
+		// Normally, a credential is revoked if a later backup lacks it. Skip this rule with --newest-access. The restored state then
+		// already has the newest credentials, and some may be newer than the backup l.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
@@ -146,10 +145,10 @@ func lackingAccess(state *backup.State, later []laterState, now time.Time) (line
 	return slices.Compact(lines)
 }
 
-// takeNewestAccess replaces the restored credentials and permissions by the newest ones from later backups.
+// takeNewestAccess replaces the restored credentials and permissions by those in the newest backup.
 //
-// A credential that a later backup lacks was not always revoked. That backup's cluster may have been restored from data that never
-// contained the credential. In this case, the credential is kept.
+// That backup can lack a credential that nobody has revoked. This happens if its cluster was itself restored from data without the
+// credential. Such a credential is kept.
 func takeNewestAccess(state *backup.State, own backup.Access, later []laterState, report *accessReport) error {
 	if len(later) == 0 {
 		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
@@ -168,9 +167,9 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation selects the newer backups from which a restore learns about revoked credentials. They must come from the same cluster,
-// or from one that continues it after a restore. The candidates are in "newest": the newest state of each series in s.later and
-// s.following. The result contains all revocations up to the returned time.
+// continuation selects the newer backups that tell a restore which credentials were revoked in the meantime. The candidates are in the
+// argument "newest". A backup qualifies if it comes from the same cluster, or from a restored successor of that cluster. The selected
+// backups contain all revocations up to the returned time.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -206,14 +205,13 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// The field "first" contains the credentials and permissions in the oldest backup of a successor cluster. That is a cluster that
-	// started after the backed-up one had ended; see Selected.following. The field is nil for other clusters, without --newest-access,
-	// or if the backup is unreadable.
+	// The field "first" holds the credentials and permissions from this cluster's oldest backup. It is set only with --newest-access,
+	// and only if this cluster is a successor of the one being restored. It is nil if that backup is unreadable.
 	first *backup.Access
 }
 
-// readFirst returns the credentials and permissions in the oldest full backup of r, or nil after an error. It does not report the
-// error. If credentials or permissions are lost as a result, the restore lists them for the user.
+// readFirst returns the credentials and permissions in the oldest full backup of r, or nil if that backup cannot be read. The error can
+// be ignored, because the restore tells the user about any credentials or permissions that are lost.
 func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
@@ -299,8 +297,8 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// The saved cryptographic keys may be outdated, so always print a warning. The backup does not reveal every key rotation. It may be
-	// older than the rotation, or have a feature level that does not record rotations.
+	// Always warn when saved cryptographic keys are reused, because a key rotation may have replaced them. The backup cannot rule this
+	// out. The rotation may have happened after the backup, or at a feature level that does not record rotations.
 	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

@@ -49,8 +49,8 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 
 // List returns the backups at a location, grouped by cluster. With --cluster-id, it returns only that cluster's backups.
 //
-// The flag can also select a branch, which is one version of a diverged Raft log; see [series.Branches]. The third result is the
-// selected branch number, or [AnyBranch].
+// A cluster that was restarted from old data has several numbered sets of backups; see [series.Branches]. The result "branch" is the
+// number of the set that --cluster-id selects, or [AnyBranch].
 func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
 	store, err := o.open(location)
 	if err != nil {

@@ -47,7 +47,8 @@ func (o *Options) Selection() string {
 	return strings.Join(words, " ")
 }
 
-// Restore is like [Options.RestoreContext] for a command. A signal ends the process at once.
+// Restore calls [Options.RestoreContext] on behalf of a CLI command. During the restore, a signal such as SIGINT ends the process at
+// once.
 func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Member) (backup.Restored, error) {
 	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
 	return o.RestoreContext(context.Background(), std, location, dir, self)
@@ -102,9 +103,10 @@ type Selected struct {
 	hasKey     bool      // a single backup is read with a key
 	recipients uint32    // the fingerprint of the encryption keys of the newest object in a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// A cluster begins a new branch of backups whenever it starts from an old copy of its data; see [series.Branches]. "earlier" holds
-	// the branches before the one being restored. "copies" holds later branches, written by clones that ran at the same time as the
-	// original cluster.
+	// These fields give access to other branches of the backups. A new branch begins whenever a cluster starts from an old copy of its
+	// data; see [series.Branches].
+	//
+	// "earlier" precede the branch being restored. "copies" began later, and come from clones that ran alongside the original cluster.
 	earlier, copies []series.Reader
 	// The field "later" gives access to the backups of the same cluster that are newer than the state being restored.
 	later []series.Reader
@@ -152,8 +154,8 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	return s, nil
 }
 
-// selectOthers finds backups that are related to those in r, such as newer ones or those of successor clusters. It stores readers for
-// them in s. These backups show which credentials and permissions have changed since the state that is restored.
+// selectOthers adds further backups to s, besides the backups in r that will be restored. Examples are newer backups, and backups of a
+// cluster that has replaced this one. The restore reads them to learn about later changes of credentials and permissions.
 func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 	readerOf := func(branch *series.Series) series.Reader {
 		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}

@@ -139,8 +139,8 @@ type hintedError struct {
 func (e *hintedError) Error() string { return e.err.Error() }
 func (e *hintedError) Unwrap() error { return e.err }
 
-// errorText returns the message of err as one line. If the message contains advice, the text of a well-known wrapped error is cut from
-// its end. For example, "PROBLEM; ADVICE: key not found" becomes "PROBLEM; ADVICE".
+// errorText returns the message of err as one line. It omits a well-known cause that follows advice for the user. For example,
+// "PROBLEM; ADVICE: key not found" becomes "PROBLEM; ADVICE".
 func errorText(err error) string {
 	text := err.Error()
 	trim := func(cause error) {

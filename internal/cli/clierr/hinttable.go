@@ -17,8 +17,8 @@ type hint struct {
 	is   error
 	code kv.Code
 	text string
-	// profile is shown instead of hint.text if the user connects with a saved connection profile. hint.text may recommend flags that
-	// would disable that profile. The placeholder PROFILE stands for the profile's name.
+	// profile is an alternative hint text for users who connect with a saved profile. The normal text may recommend flags that would
+	// disable their profile. The word PROFILE is replaced by the profile's name.
 	profile string
 	// If the field "always" is true, the hint is printed even if the error already contains advice.
 	always bool
@@ -100,7 +100,7 @@ var hints = []hint{
 			"Otherwise use a later time or revision, or a backup; 'concord cluster history' shows what the history contains.",
 	},
 	{is: kv.ErrUnsupported, code: kv.FailedPrecondition, always: true, text: "'concord cluster status' lists the versions."},
-	// This hint names an outdated member only as a possible cause, because gRPC returns the same error for other causes.
+	// The hint says "If", because an old member is only one possible cause of this gRPC error.
 	{is: kv.ErrUnsupported, code: kv.Unsupported, text: "If an old member is the cause, 'concord cluster status' lists the versions."},
 	{is: ErrConflict, text: "'concord get KEY -o json' prints the current value and its mod_revision."},
 

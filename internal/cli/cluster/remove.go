@@ -184,9 +184,8 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	}
 }
 
-// hasUnknownCreator reports whether the token t has permissions, but it is unknown on which machine t was created. This applies to
-// tokens from before feature level 3, which record no creator. It also applies if t was created with an old root token that belongs to
-// no machine.
+// hasUnknownCreator reports whether t grants any access and cannot be traced to the machine that created it. Tokens from before feature
+// level 3 cannot be traced. Neither can tokens whose creator used a root token that is not tied to a machine.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)

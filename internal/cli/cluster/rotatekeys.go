@@ -264,8 +264,8 @@ func (s *rotationSummary) listRules(rules []client.IssuerRule) []string {
 		strings.Join(s.Rules, ", ")}
 }
 
-// listTokens finds the access tokens that are still a risk after the cluster's secrets were replaced. These tokens stay valid, and an
-// attacker who has stolen a machine's secrets could have them. listTokens stores their names in s, and returns the lines to print.
+// listTokens lists the access tokens that the operator should review after a rotation of the cluster's secrets. The rotation does not
+// revoke these tokens, so an attacker may still hold them. listTokens saves their names in s, and returns the lines to print.
 func (s *rotationSummary) listTokens(tokens []kv.AccessToken) (lines []string) {
 	s.Created = map[string][]string{}
 	var machines []string

@@ -83,9 +83,10 @@ func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *flagvalue.NonNegative) 
 	flags.Var(&env.at, "at", "read the state at this time: "+TimeFormats)
 }
 
-// WithState is like WithClient, for commands that can read past values. If --at is set, it stores the revision of that time in *rev.
+// WithState is like WithClient, for commands that can read past values. It converts the time in --at, if set, to a revision, and stores
+// the result in *rev.
 //
-// The history may lack the past values of some keys. f then runs without these keys, and WithState returns an error afterwards.
+// Reads in f skip keys whose past values are missing from the history. WithState reports this as an error after f has returned.
 func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
 	if !env.at.IsZero() && *rev != 0 {
 		return clierr.Usagef("--rev and --at cannot be combined")

@@ -16,8 +16,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
-// ConnectionVariables returns environment variables that let a child process connect like this command. Secrets (--token and --user
-// NAME:PASSWORD) are never included. With a profile, the variables contain its path and any flags that override its credentials.
+// ConnectionVariables returns environment variables that pass this command's connection settings to a child process. If a client
+// profile is in use, they pass the profile's path, and the credential flags that override the profile. They never pass secrets (--token
+// and --user NAME:PASSWORD).
 func (env *Env) ConnectionVariables() (variables []string) {
 	set := func(name, value string) { variables = append(variables, name+"="+value) }
 	if p, _ := env.Profile(); p != nil {
@@ -29,8 +30,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
-	// If only flags configure the connection, pass the endpoints to the child process even if they are the default. Without any such
-	// environment variable, the child would use a saved profile instead.
+	// The child process would use a saved profile if no environment variable configured its connection. So if this command was
+	// configured only by flags, always pass the endpoints on, even the default ones.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
 	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)

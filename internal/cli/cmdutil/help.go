@@ -45,8 +45,8 @@ func FlagGroup(f *pflag.Flag) string {
 	return commandFlags
 }
 
-// UsageFunc returns a cobra usage function that prints the flags in groups, and refers to related help topics. Commands with
-// subcommands use the given function instead.
+// UsageFunc returns a cobra usage function that prints a command's flags in groups, and refers to related help topics. For a command
+// with subcommands, the returned function just calls standard(cmd).
 func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 	return func(cmd *cobra.Command) error {
 		if cmd.HasAvailableSubCommands() {

@@ -17,8 +17,8 @@ func Identity(ctx context.Context, c *client.Client) (id wire.Identity, err erro
 	return id, err
 }
 
-// Target returns the cluster ID, the CA pin and the endpoints for a join token or login code. id is the result of [Identity]. Target also
-// returns the members of the cluster.
+// Target returns the data with which a join token or login code identifies the cluster: its ID, the hash of its CA's public key, and
+// its endpoints. Target also returns the member list. Pass the result of [Identity] as id.
 func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitation.Target, members []kv.Member, err error) {
 	cluster, err := strconv.ParseUint(id.Cluster, 16, 64)
 	pin, pinErr := hex.DecodeString(id.Pin)

@@ -196,8 +196,8 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 	return checkRoom(ctx, c, p)
 }
 
-// checkRoom returns an error if the planned changes exceed a limit on the size of a request or a quota, or if the cluster is full. The
-// client checks this itself, because the dry run on a member (see [rehearse]) does not.
+// checkRoom returns an error if the changes in p exceed the request size limit, a quota, or the cluster's free space. The server-side
+// dry run ([rehearse]) does not check these limits.
 func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	limits, err := c.RequestLimits(ctx)
 	if cannotAsk(err) { // rehearse has already printed a note that no member has checked the change
@@ -269,7 +269,7 @@ type jsonChange struct {
 	OldBase64 string  `json:"old_base64,omitempty"`
 	New       *string `json:"new,omitempty"`
 	NewBase64 string  `json:"new_base64,omitempty"`
-	// Temporary is true if the change removes a lease or a TTL.
+	// Temporary is true if the key had a lease or a TTL before the change. The change makes the key permanent.
 	Temporary bool `json:"temporary,omitempty"`
 	// Hidden is true if the values are omitted.
 	Hidden bool `json:"hidden,omitempty"`

@@ -60,10 +60,11 @@ func isTooLarge(err error) bool {
 	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
 }
 
-// commitChecked commits a plan that has passed schema validation, on condition that the validated keys have not changed. If they have,
-// it validates again and retries. It also validates again after a confirmation prompt.
+// commitChecked writes the changes of 'concord apply' after they have passed schema validation. If another client has changed the
+// validated keys meanwhile, it validates again and retries.
 //
-// If the keys keep changing, or are too many for one transaction, it commits without the condition and prints a note.
+// It gives up this protection if the keys keep changing, or are too many for one transaction. It then writes the changes anyway, and
+// prints a note.
 func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (revision kv.Revision, err error) {
@@ -95,8 +96,8 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 	}
 }
 
-// checkAgain computes a new plan from the current keys, and checks it against the schemas. The last argument is the plan that the user
-// has already seen. It is an error if the two plans conflict.
+// checkAgain plans the changes again from the current keys, and validates them against the schemas. It fails if the changes differ from
+// the plan that was shown to the user.
 func checkAgain(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (*apply.Plan, error) {

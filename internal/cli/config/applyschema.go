@@ -40,8 +40,8 @@ func (o *applyOptions) loadSchema(ctx context.Context, env *cmdutil.Env, c *clie
 	return err
 }
 
-// prepareSchema ensures that 'concord undo' can restore the current schema later. An undo needs the schema to be stored as a key; see
-// package schemakey. If that key is missing, prepareSchema creates it by setting the same schema again.
+// prepareSchema ensures that 'concord undo' can later restore the current schema. An undo restores keys, so the schema must have a copy
+// in a key; see package schemakey. If that copy is missing, prepareSchema sets the unchanged schema again, which creates the copy.
 func (o *applyOptions) prepareSchema(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	if !p.SchemaLacksKey {
 		return nil

@@ -29,8 +29,8 @@ type rollout struct {
 	// readers lists the applications that read the configuration. It is fetched just before the change is written, and updated
 	// afterwards. An application that disappears stays in the list, because the change may have made it exit.
 	readers []seenReader
-	// unproven is true if the previous configuration is not known to work, so an undo may not help. This means that an application
-	// named by --undo-if has not accepted that configuration.
+	// unproven is true if an application selected by --undo-if has not accepted the previous configuration. An undo would then return
+	// to a configuration that may not work either.
 	unproven bool
 }
 
@@ -59,11 +59,11 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 	return r, nil
 }
 
-// startRollout finds the applications that --wait must wait for. Without --wait, it returns nil. Call it before writing the new
-// configuration.
+// startRollout finds the applications that must accept the new configuration. Call it before writing that configuration. It returns nil
+// without --wait.
 //
-// With --undo-if, the current configuration may be restored later. So startRollout first waits until the applications selected by
-// --undo-if have accepted or rejected the current configuration.
+// With --undo-if, the current configuration is the fallback. So startRollout first waits for the selected applications to accept or
+// reject this fallback.
 func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
 	if o.wait == 0 {
 		return nil, nil
@@ -85,8 +85,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	// An application has not accepted the previous change of these keys, so someone may be about to undo that change. Give that undo a
-	// moment to run. It would fail once this command has written the keys.
+	// Wait briefly if an application has not accepted the previous change of these keys. Another client may be about to undo that
+	// change, and our write would make the undo fail.
 	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
@@ -131,13 +131,15 @@ type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
-	// used contains the keys with whose values a program has run. overridden contains those that a program replaces with other values.
+	// Both fields are sets of configuration keys. A key is in "used" if an application has run with its value. It is in "overridden" if
+	// an application reads it, but uses another value instead.
 	used, overridden map[string]bool
-	// untested contains the sorted keys that this command has changed, that a program overrides, and that no other program uses.
+	// untested lists the changed keys whose new value no application has used, because other keys override them. The list is sorted.
 	untested []string
 }
 
-// addRunning records which of the keys in versions a running program uses, and which of them it overrides.
+// addRunning records how a running application treats each of the given keys: it uses the value, or overrides it. An application that
+// uses at least one value counts as having accepted the change.
 func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revision) {
 	overridden := report.Overridden(&reader.ConfigReader)
 	usesAny := false
@@ -156,16 +158,16 @@ func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revisio
 	}
 }
 
-// final reports whether the wait for further reports can end.
+// final reports whether 'concord apply' can stop waiting for the applications to accept or reject the new configuration.
 func (v *verdicts) final() bool {
 	hasVerdict := v.accepted+len(v.problems)+len(v.untested) > 0
 	decided := v.pending == 0 && hasVerdict
 	return decided || v.undo
 }
 
-// judgePlan determines which applications have accepted or rejected the configuration change p. It considers only those that read a
-// changed key. The others prove nothing: they can be healthy while the affected application is down. If p has changed nothing, all
-// applications that read a key of p count.
+// judgePlan determines which applications have accepted or rejected the configuration change p. Only applications that read a changed
+// key count, because the health of the others says nothing about the change. If p has changed nothing, the readers of any key in p
+// count.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
 	if len(changed) == 0 {
@@ -176,7 +178,8 @@ func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	return v
 }
 
-// overrideNotes returns one line for each program that overrides keys of the plan, whether or not these keys have changed.
+// overrideNotes returns a note for each application that overrides some keys in p with values from a later --prefix. Keys that p leaves
+// unchanged count too.
 func (r *rollout) overrideNotes(p *apply.Plan, written kv.Revision) (notes []string) {
 	changed, unchanged := p.Versions(written)
 	isForeign := func(key string) bool { return changed[key] == 0 && unchanged[key] == 0 }
@@ -206,8 +209,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// Count the change as accepted only if the application reports no rejection. If it has rejected a lower revision than it has
-		// accepted, reader.Revision is stale and comes from an earlier cluster.
+		// Trust reader.Revision, the accepted revision, only if the application reports no rejection. A rejection at a lower revision
+		// shows that the accepted revision is left over from an earlier cluster.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.addRunning(&reader, versions)
 			continue
@@ -226,8 +229,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 	return v
 }
 
-// hasSuccessor reports whether an application whose process has disappeared was restarted on the same host. The new process counts only
-// if its configuration has at least the given revision.
+// hasSuccessor reports whether a new process on the same host has replaced an application process that is gone. The new process must
+// use the configuration of the given revision, or a newer one.
 func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	host, _, _ := strings.Cut(gone.Instance, ",")
 	return slices.ContainsFunc(r.readers, func(s seenReader) bool {

@@ -15,8 +15,8 @@ import (
 
 const cacheUsage = "save the last good values in this file, and start with them if the cluster is unavailable or has invalid values"
 
-// openCache opens the cache file that --cache names. It returns nil if path is empty. The last argument is the command's output file or
-// directory. The cache file must be outside of it.
+// openCache opens the cache file of the flag --cache. It returns nil if path is empty. The parameter "written" is the command's output
+// file or directory. openCache fails if writing that output would overwrite the cache.
 func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*lastgood.Cache, error) {
 	if path == "" {
 		return nil, nil
@@ -38,8 +38,8 @@ func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*la
 	return cache, nil
 }
 
-// checkSeparate returns an error if the cache file at path could be overwritten or deleted. The second argument is the file or
-// directory that the command writes. The cache must not be there, or in any directory that 'concord run --files' manages.
+// checkSeparate returns an error if a command's output could overwrite or delete the cache file at path. The parameter "written" is the
+// output file or directory of this command. The output directories of 'concord run --files' are rejected too.
 func checkSeparate(path, written string) error {
 	cache, _, err := atomicfile.Output{Path: path}.Target()
 	if err != nil {

@@ -129,8 +129,8 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 		for i := range res.KVs {
 			k := &res.KVs[i]
-			// Consul represents each folder by a key of its own. A dump into a directory includes such keys, so that 'concord apply'
-			// can manage and delete them.
+			// When dumping into a directory, also include the placeholder keys that Consul creates for folders. 'concord apply' can
+			// then manage and delete them.
 			adoptable := dir != "" && keyclass.Of(k) == "" && len(k.Key) > len(r.Prefix)
 			if !adoptable && !keyclass.IsSetting(string(r.Prefix), k) {
 				omitted = append(omitted, output.Printable(k.Key))

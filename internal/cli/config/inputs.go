@@ -55,8 +55,8 @@ func (in *inputs) selectors() (all []configfile.Selector) {
 	return all
 }
 
-// read returns the merged content of all inputs. An empty input may be the output of a failed command. It is therefore rejected if it
-// comes from a pipe, or if --prune would delete keys.
+// read returns the merged content of all inputs. It fails if all of them are empty. A single empty input is an error too if it is a
+// pipe, or if --prune is set. The command that produced such an input may have failed.
 func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error) {
 	if err := in.check(); err != nil {
 		return nil, err

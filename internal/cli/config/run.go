@@ -141,7 +141,8 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		fmt.Fprintln(env.Err,
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
-	// Without --files, {} is not replaced by a path. Print a note, but do not fail, because the user may mean an empty JSON object.
+	// In the --check command, {} is a placeholder for the directory with the files, so it needs --files. Print only a note, because the
+	// user may mean an empty JSON object.
 	if o.files == "" && strings.Contains(o.checkCommand, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
 	}
@@ -193,11 +194,11 @@ type runner struct {
 	reload  os.Signal      // the value of --signal
 	signals chan os.Signal // for the program
 
-	// entries is the configuration that the program uses.
+	// entries is the configuration with which the child process runs.
 	entries []configfile.Entry
-	// These fields select the fallback if the child process fails with the current configuration. Normally, the fallback is the
-	// previous configuration, which can be nil. During the child's first start, mayUseCache is true, and the fallback comes from the
-	// cache file.
+	// These fields say which configuration to use if the child process fails with the current one. The field "previous" holds the
+	// preceding configuration, or nil. mayUseCache allows the configuration in the cache file instead; it is true only for the child's
+	// first start.
 	previous    []configfile.Entry
 	mayUseCache bool
 	// These fields hold the last configuration with which the child process has failed, and the resulting error.
@@ -216,7 +217,8 @@ type runner struct {
 	// nameless lists the keys that are equal to a --prefix, as of the last read. Variables and files are named after the part of a key
 	// that follows the prefix. For these keys, that name would be empty.
 	nameless []string
-	// overridden contains the keys of the last read whose values a later prefix replaces with other values.
+	// overridden lists the keys that had no effect at the last read, because a later --prefix supplied a different value for the same
+	// setting.
 	overridden []kv.KeyValue
 }
 
@@ -292,8 +294,8 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	return env, nil
 }
 
-// prepareFiles prepares new configuration files (--files) while the child process still runs. With --signal, it installs them at once.
-// Without --signal, the child must be restarted first. prepareFiles then only checks the disk space, to avoid a useless restart.
+// prepareFiles handles new configuration files (--files) while the child process is still running. With --signal, it installs the files
+// now. Otherwise it only checks that they fit on the disk, so that the child is not restarted in vain.
 func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) error {
 	switch {
 	case r.files == "":

@@ -34,8 +34,8 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	return r.loadCached(ctx, err)
 }
 
-// loadOld goes back to the previous configuration after the child process has failed. After the child's first start there is no
-// previous one, so loadOld tries the cache file. It returns an error if no older configuration exists.
+// loadOld switches back to the previous configuration after the child process has failed. If the child failed at its first start,
+// loadOld uses the configuration in the cache file instead. It returns an error if there is no configuration to switch to.
 func (r *runner) loadOld(ctx context.Context, cause error) error {
 	previous, mayUseCache := r.previous, r.mayUseCache
 	r.previous, r.mayUseCache = nil, false

@@ -73,8 +73,9 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 	return entries, err
 }
 
-// findOverridden returns the keys of all layers whose values the program does not receive with the merged entries. A key that is replaced
-// by an equal value does not count. stored contains the key for the Source of each entry.
+// findOverridden returns the keys whose values were lost when the configuration layers were merged. The child process does not receive
+// these values. A key does not count if a later layer has the same value. The last argument maps each Entry.Source to its key in the
+// store.
 func (r *runner) findOverridden(all []configfile.Layer, merged []configfile.Entry, stored map[string]kv.KeyValue) (keys []kv.KeyValue) {
 	received := r.received(merged)
 	for _, layer := range all {
@@ -93,9 +94,8 @@ func namelessText(key string) string {
 		output.Printable([]byte(key)))
 }
 
-// merge combines the configuration entries from all --prefix flags; a later prefix takes precedence. With --files, "tls" cannot be both
-// a file and a directory. So the key "tls" replaces "tls/cert" from an earlier prefix, and vice versa. As the environment variables TLS
-// and TLS_CERT, both are kept.
+// merge combines the configuration entries from all --prefix flags. If two entries conflict, the later prefix wins. Entries with equal
+// keys always conflict. With --files, "tls" and "tls/cert" conflict too, because "tls" cannot be both a file and a directory.
 func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err error) {
 	if r.files != "" {
 		entries, _, err = configfile.Merge(all...)

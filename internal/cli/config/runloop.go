@@ -64,8 +64,8 @@ func (r *runner) run(ctx context.Context) error {
 		if err == nil {
 			again, err = r.runOnce(ctx, env)
 		} else {
-			// The configuration files for the child process could not be written. For example, the disk may have just become full.
-			// Retry the same configuration only once, because each attempt restarts the child.
+			// The configuration files for the child process could not be written, perhaps because the disk is full. Fall back to the
+			// old configuration. Retry the new one only once, because each attempt restarts the child.
 			if values := r.received(r.entries); !maps.Equal(values, unwritten) {
 				unwritten = values
 				r.keys.SetChanged()

@@ -147,14 +147,14 @@ func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []k
 	return slices.DeleteFunc(violations, func(v kv.Violation) bool { return v.Warn || kv.AuthorOf(ctx).OverrideSchema }), nil
 }
 
-// cannotAsk reports whether err means that a request cannot be made, because the member does not support it or the address accepts only
-// HTTP/2.
+// cannotAsk reports whether err means that an HTTP API call is not available. Either the member does not support the call, or its
+// address accepts only HTTP/2.
 func cannotAsk(err error) bool {
 	return errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
 }
 
-// violations returns the violations of one schema that the keys would have after 'concord apply'. A violation may already exist in a key
-// that the command does not manage. Such a violation is only a warning, unless the schema is strict.
+// violations predicts how the keys would violate the given schema after 'concord apply'. Existing violations in keys that the command
+// does not manage are only warnings, unless the schema is strict.
 func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Violation, err error) {
 	prefix := stored.Prefix
 	if stored.Document == "" {

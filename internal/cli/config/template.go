@@ -231,9 +231,10 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 	return r.reloadAndSave(ctx)
 }
 
-// update reads the keys through the callback, renders the template, and writes the output file. At startup, it falls back to the cached
-// keys if this fails. The boolean result is true if rendering the live keys succeeded, but the --check command or the file write
-// failed.
+// update renders the template with keys from the cluster, and writes the output file. If this fails at startup, it uses the cached keys
+// instead.
+//
+// "rejected" is true if the cluster's keys were rendered, but the --check command or the file write failed.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
 	fallback := r.cache

@@ -146,8 +146,8 @@ func (r *renderer) reloadIfPending(ctx context.Context) error {
 	return nil
 }
 
-// preview prints the rendered template instead of writing the output file. It runs the check of --check in the directory of the output
-// file, so that relative paths in the rendered text have their usual meaning.
+// preview prints the rendered template instead of writing the output file. It then runs the user's --check command on a temporary copy.
+// That copy is next to the output file, so that relative paths in it resolve as usual.
 func (r *renderer) preview(ctx context.Context, output []byte) error {
 	if _, err := r.env.Out.Write(output); err != nil || r.check == "" {
 		return err
@@ -186,8 +186,8 @@ func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
 		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
-		// If Ctrl-C has ended the child process, status.Raise ends this process too. Skip this for --check, because this process must
-		// still delete the temporary file that was checked.
+		// If Ctrl-C has killed the --reload command, end this process too. After a --check command, this process must continue, to
+		// delete its temporary file.
 		if flag == "--reload" {
 			status.Raise()
 		}

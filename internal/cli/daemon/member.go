@@ -143,8 +143,8 @@ func closeListeners(cfg server.Config) {
 // Task is a function that runs at the same time as a server, until ctx ends.
 type Task func(ctx context.Context, srv *server.Server) error
 
-// ServeClients serves requests until ctx ends or node fails, and then closes node. Requests for
-// membership changes are passed to the parameter cluster.
+// ServeClients serves client requests until ctx ends or the node fails, and then closes the node. The given [kv.Cluster] handles the
+// requests for membership changes.
 func ServeClients(ctx context.Context, node *concord.Node, cluster kv.Cluster, cfg server.Config, tasks ...Task) error {
 	srv, err := server.New(node, cluster, cfg)
 	if err != nil {

@@ -93,8 +93,8 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	}
 }
 
-// nextHeapLimit returns how long to wait before the heap limit is updated again. A smaller margin gives a shorter wait. The margin is
-// 125% of the memory limit minus the current use, in bytes.
+// nextHeapLimit returns the time until the next update of the Go heap limit. The less memory is left, the shorter is this time. The
+// argument is in bytes: margin = 1.25 * the member's memory limit - its current memory use.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }
@@ -111,11 +111,11 @@ func runtimeBytes() int64 {
 // costly, because each collection shrinks the stacks of idle goroutines, which must then grow again.
 const minGarbage = 30 << 20
 
-// gcPercentFor returns the lowest GOGC value at which garbage collection needs little CPU time. The more bytes a collection scans, the
-// higher GOGC must be. One collection per second counts as cheap.
+// gcPercentFor returns the lowest GOGC value that keeps garbage collection cheap. A large heap to scan needs a higher value, but one
+// collection per second is acceptable.
 //
-// The arguments are in bytes: the memory in use, the part that a collection scans, and the last second's allocations. Buffers of large
-// responses are not scanned.
+// All arguments are in bytes. "scanned" is the part of inUse that the collector must scan, which excludes large response buffers.
+// "allocated" is the amount allocated in the last second.
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {

@@ -12,7 +12,8 @@ import (
 // ignoreOutputSignals does nothing, because writing output causes no signals on this system.
 func ignoreOutputSignals() {}
 
-// crashSafeStderr returns os.Stderr. On this OS, a panic blocks if standard error is blocked.
+// crashSafeStderr returns plain os.Stderr. Unlike the Unix version, it cannot keep a panic from hanging while standard error is
+// blocked.
 func crashSafeStderr() io.Writer { return os.Stderr }
 
 // ReuseSocket returns an error if port or address is true, because this system does not support these socket options.

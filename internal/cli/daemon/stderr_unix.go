@@ -22,7 +22,8 @@ type stderrGuard struct {
 	outFD, discard int
 }
 
-// crashSafeStderr returns a writer for standard error. Only one goroutine at a time may use it.
+// crashSafeStderr returns a writer for standard error that keeps a panic from hanging on blocked output; see [stderrGuard]. It is not
+// safe for concurrent use.
 func crashSafeStderr() io.Writer {
 	discard, err := unix.Open(os.DevNull, unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -159,8 +159,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 }
 
-// operatorChecks lists the checks of /readyz that keep failing until an operator acts. The member tells systemd that it has started
-// even if they fail. Otherwise 'systemctl start' would never return. A conflict with another cluster is treated in the same way.
+// operatorChecks lists the /readyz checks whose failures only an operator can fix. They do not delay the "ready" notification to
+// systemd, because 'systemctl start' would otherwise never return. A conflict with another cluster does not delay it either.
 var operatorChecks = []string{"memory", "disk_space"}
 
 func failedCheck(err error, names ...string) bool {
@@ -168,7 +168,7 @@ func failedCheck(err error, names ...string) bool {
 	return ok && slices.Contains(names, failed.Check)
 }
 
-// Ready returns the reason why the member is not ready, such as the missing members of a quorum.
+// Ready returns nil if the member is ready. Otherwise the error says why not, for example which members are missing for a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
 	// In etcd-compatible mode, /readyz fails on a learner. Use the node's own readiness check instead. Otherwise 'systemctl start' would

@@ -44,7 +44,7 @@ func MarkEmpty(flags *pflag.FlagSet, name string) {
 	annotate(flags, wasEmpty, "true", []string{name})
 }
 
-// WritesPath declares that the command writes to the paths in these flags. See [keyfiles.CheckOutside].
+// WritesPath marks the named flags as output paths. Their values are then validated with [CheckPath].
 func WritesPath(flags *pflag.FlagSet, names ...string) { annotate(flags, writtenPath, "true", names) }
 
 func annotate(flags *pflag.FlagSet, key, value string, names []string) {

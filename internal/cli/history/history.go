@@ -221,9 +221,9 @@ func printReserved(stderr io.Writer, hidden int) {
 	}
 }
 
-// noMatchError returns the error for a history query that found nothing. This is normally a NotFound error. It is [kv.ErrHistoryGap] if
-// a match could be among missing records. Records that are gone for good, such as expired ones, matter only if the query names
-// revisions or times.
+// noMatchError returns the error for a history query that found nothing. The error is [kv.ErrHistoryGap] if records are missing that
+// could have matched, and otherwise NotFound. A query without a revision or time filter ignores permanently deleted records, such as
+// expired ones.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")

@@ -57,7 +57,8 @@ type usageTable struct {
 	quotas []kv.Quota
 }
 
-// of returns the table entry in which key is counted. Each direct child of t.prefix has one entry.
+// of returns the usage counters for the direct child of t.prefix that contains the key. For the prefix "a/", the key "a/b/c" is counted
+// under "a/b/".
 func (t *usageTable) of(key []byte) *usage {
 	name := string(key)
 	if i := strings.IndexByte(name[len(t.prefix):], '/'); i >= 0 {

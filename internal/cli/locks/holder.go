@@ -90,8 +90,8 @@ func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess
 	return childprocess.Run(h.lock.Context(), cmd, o)
 }
 
-// awaitLoss waits up to a second for the lock's context to end, if the lease has already expired. The caller can then tell that the
-// child process was killed because the lock was lost. The context can end late if this process was suspended.
+// awaitLoss lets the caller detect reliably that the lock was lost. If this process was suspended, the lease can expire before the
+// lock's context is canceled. So after the lease's deadline, awaitLoss waits up to a second for that cancellation.
 func (h *holder) awaitLoss() {
 	if time.Now().After(h.lock.Lease().Deadline()) {
 		select {
@@ -101,8 +101,8 @@ func (h *holder) awaitLoss() {
 	}
 }
 
-// killTime returns when the user's program is killed if the lease is not renewed. The lock counts as lost at [coord.Lease.Deadline],
-// and the store can delete it at [coord.Lease.Expires]. The program gets three quarters of the time in between to exit.
+// killTime returns when to kill the user's program if the lease cannot be renewed. The program must be gone before the store can
+// release the lock, at [coord.Lease.Expires]. So it is killed after 3/4 of the time from [coord.Lease.Deadline] to that moment.
 func (h *holder) killTime() time.Time {
 	deadline, expires := h.lock.Lease().Deadline(), h.lock.Lease().Expires()
 	return deadline.Add(expires.Sub(deadline) * 3 / 4)

@@ -42,8 +42,8 @@ type lastRun struct {
 	Host   string    `json:"host,omitempty"`
 }
 
-// maxEarly limits the tolerance of --once-per: how much too early a run may start without being skipped. It exceeds one hour, because
-// daylight saving time can shorten a day by that much.
+// With --once-per, a run may start slightly before its interval has passed. maxEarly is the upper limit of this tolerance. It exceeds
+// one hour, because daylight saving time can shorten a day by an hour.
 const maxEarly = 2 * time.Hour
 
 // earliest returns the time from which the user's command may run again: slightly before the --once-per interval ends. The tolerance is
@@ -53,8 +53,8 @@ func (s schedule) earliest(last lastRun) time.Time {
 	return last.Period.Add(s.period - min(s.period/10, maxEarly))
 }
 
-// next returns the record to store for a run that starts now. If the run is slightly early, its --once-per interval starts at the due
-// time, and not now. Otherwise the schedule would drift earlier with each run.
+// next returns the record to store when the user's command starts now. If the command starts slightly early, the next --once-per
+// interval is still counted from the scheduled time. Otherwise, the schedule would drift earlier with each run.
 func (s schedule) next(last lastRun, now time.Time) lastRun {
 	run := lastRun{Started: now, Period: now}
 	if due := last.Period.Add(s.period); due.After(now) {
@@ -78,14 +78,14 @@ func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due boo
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is the time allowed for starting the command of 'lock --once-per'. The lock holder first records the command as run, and
-// withdraws this record if the start fails. Other clients therefore wait this long before they trust the record.
+// startTime is how long the user's command may take to start under 'lock --once-per'. The lock holder stores "has run" before the
+// start, and takes this back if the start fails. Other clients therefore trust "has run" only after startTime.
 const startTime = time.Second
 
-// mayBeDue reports whether the scheduled command may run now, for a client that does not hold the lock.
+// mayBeDue reports whether it is time to run the scheduled command again. The caller need not hold the lock.
 //
-// The answer "no" can be temporary: the lock holder records its run first, and restores the previous record if the command fails to
-// start. So mayBeDue checks a second time, after a short wait if the lock is held.
+// Another client may have just recorded a run, and will withdraw that record if its command fails to start. So mayBeDue checks twice
+// before it returns false. If the lock is held, it waits briefly in between.
 func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
@@ -112,10 +112,9 @@ func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err err
 	return s.explain(err)
 }
 
-// acquireWhileDue waits for the lock of 'concord lock --once-per'. It gives up once another machine has started the command in the
-// current period.
-//
-// That machine's run may last longer than the period. If this machine kept waiting, it would start a second run right afterwards.
+// acquireWhileDue waits for the lock of 'concord lock --once-per'. It stops waiting as soon as another machine has started the user's
+// command in the current period. Otherwise, if that run lasted into the next period, this machine would start a second run right after
+// it.
 func (s schedule) acquireWhileDue(
 	ctx context.Context, store kv.Store, acquire func(context.Context) error,
 ) (last lastRun, due bool, err error) {
@@ -140,7 +139,8 @@ func (s schedule) acquireWhileDue(
 	return last, due, err
 }
 
-// runIfDue runs the program unless it has run in the current period. The function acquire sets h.lock.
+// runIfDue runs the user's program, unless it has already run in the current period of --once-per. The callback must acquire the lock
+// and store it in h.lock.
 func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquire func(context.Context) error, program []string) error {
 	last, due, err := plan.mayBeDue(ctx, s) // does not wait for the machine that runs the program
 	if due || retry.Temporary(err) {
@@ -163,9 +163,8 @@ func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquir
 	return err
 }
 
-// recordAndRun first records in the cluster that the program has run, and then starts it, so that a crash cannot cause a second run. If the
-// program does not start, recordAndRun restores the previous record, so that another machine can run the program in this --once-per
-// interval.
+// recordAndRun runs the user's command for --once-per. It stores the start time in the cluster first, so that a crash cannot cause a
+// second run in this period. If the command fails to start, the previous start time is restored, so that another machine can try.
 func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan schedule, last lastRun, program []string) error {
 	uninterrupted := context.WithoutCancel(ctx)
 	h.notStarted = func() {

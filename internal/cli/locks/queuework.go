@@ -243,8 +243,8 @@ func jobFailure(code int, errorOutput string) error {
 
 const exitCannotExecute = 126
 
-// stopWith stops the queue worker, and saves the exit status or start error of the current job's process. It always returns an error,
-// which puts the job back into the queue. The job does not lose one of its attempts.
+// stopWith stops the queue worker, and records how the current job's process has ended or why it could not start. The result is always
+// an error, so that the job returns to the queue. This run does not count as a failed attempt.
 func (w *worker) stopWith(status childprocess.Status, startErr error) error {
 	w.stop()
 	w.endWork()

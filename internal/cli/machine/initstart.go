@@ -161,8 +161,8 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	return err
 }
 
-// enableAuth enables authentication, and gives the access token the role root. It also works if users and tokens already exist. A
-// restored backup can contain them even while authentication is disabled.
+// enableAuth enables authentication, and registers the given token with the role root. It also works on a restored cluster that already
+// has users and tokens.
 func enableAuth(ctx context.Context, node *concord.Node, token, member string) error {
 	id, err := kv.ParseSecretToken(token)
 	if err = cmp.Or(err, node.Ready(ctx)); err != nil {
@@ -171,9 +171,8 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// Name the token "machine-NAME". A restored backup may already contain that name, so also try "machine-NAME-ID". The loop cannot
-	// create two tokens, because both attempts use the same token ID. For an existing ID, CreateToken only records which machine owns
-	// the token.
+	// Create the token as "machine-NAME", or as "machine-NAME-ID" if a restored backup already uses the first name. Both calls use the
+	// same token ID, so at most one token is created. If the ID exists, CreateToken only records which machine owns the token.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {

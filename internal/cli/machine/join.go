@@ -145,8 +145,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		}
 		return ctx.Err()
 	}
-	// Change only the setting "join", because the operator may have edited the others. Also carry over the saved cluster name, member
-	// name and data directory. checkFlags needs them if this command is interrupted and run again.
+	// Update only the setting "join", so that the operator's edits to other settings survive. Three saved settings are copied
+	// unchanged, because checkFlags needs them when an interrupted 'concord join' is repeated.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {
@@ -174,7 +174,8 @@ func (m *machine) redeem(ctx context.Context, p *plan, token *invitation.Token) 
 	return r, m.pending(p, keys, rootToken, r), nil
 }
 
-// saveKeys validates the keys that the machine has received for a join token, and saves them in the setup state.
+// saveKeys validates the cluster secret and the certificate authority that this machine has received for its join token. It then saves
+// them in the setup state.
 func (m *machine) saveKeys(state *setup.State, pending *setup.Pending, token *invitation.Token) error {
 	state.Pending, state.JoinToken = pending, tokenDigest(token)
 	err := cmp.Or(pending.Keys.Check(), profile.CheckName(state.Cluster)) // the name becomes a part of paths

@@ -178,8 +178,8 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	if p.Placement.NeverVote {
 		changes = changes.Set("never-vote", "true")
 	}
-	// Remove settings that must not stay in the settings file; Set without a value removes one. For example, root-token-file would make
-	// a revoked token valid again after a restore.
+	// Remove these settings from the settings file, by calling Set without a value. Keeping them could do harm. For example, the token
+	// in root-token-file would become valid again after a restore, even if it was revoked.
 	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect", "expect"} {
 		changes = changes.Set(name)
 	}

@@ -43,9 +43,8 @@ func (m *machine) copyAdvice(state *setup.State) string {
 		dataDir, m.SettingsFile(), m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster))
 }
 
-// checkNoCopy returns an error if this machine is a clone of another one. The last argument is the cluster's error for the join
-// request. If it says that the member's name is in use, but the member does not run here, the member must be running on another
-// machine.
+// checkNoCopy returns an error if this machine is a clone of another member's machine. Pass the error with which the cluster has
+// rejected the join request. The machine is a clone if its member name is in use, although no member runs here.
 func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	name := m.savedSettings(state)["name"]
 	if !errors.Is(refusal, kv.ErrMemberExists) || backup.InUse(m.DataDir(m.savedDataDir(state), state.Cluster, name)) {

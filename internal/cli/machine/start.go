@@ -77,8 +77,8 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 	return err
 }
 
-// runService starts the systemd service, and waits until it is ready. An error does not always mean that the service has stopped: if the
-// result failed is false, the service still runs and keeps trying to become ready.
+// runService starts the systemd service, and waits until it is ready. It returns true and an error if the service has failed. It
+// returns false and an error if the service is not ready yet, but keeps trying.
 func (m *machine) runService(ctx context.Context, state *setup.State, restart bool, report reportFunc) (failed bool, _ error) {
 	if err := setup.StartService(ctx, restart); err != nil {
 		return true, err
@@ -256,8 +256,8 @@ func (m *started) getsVote(ctx context.Context) bool {
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
 }
 
-// awaitsLinks guesses whether some voters have not yet tested their connection to each other. Learners skip this test, so it is still
-// pending just after their promotion. The sign is that all voters respond, but the cluster reports a reduced fault tolerance.
+// awaitsLinks reports whether all voters respond, but the cluster still reports a reduced fault tolerance. This usually means that a
+// newly promoted voter has not yet tested its connections to the other voters. Learners do not run this test.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)

@@ -17,7 +17,8 @@ import (
 // request contains the command-line arguments that determine which setup steps a command runs.
 type request struct {
 	token *invitation.Token // nil for 'init --start'
-	// These fields hold the value of --restore, and the flags that select which state to restore from that backup.
+	// The field "backup" is the value of --restore. The field "selection" holds the flags, such as --at, that choose which state to
+	// restore.
 	backup, selection string
 }
 
@@ -54,8 +55,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Decide by the saved setup phase, and not by whether the data directory exists. Otherwise, repeating the command after a disk loss
-	// would create a second cluster.
+	// Create the cluster's data only if the saved setup phase says that this step is still open. A missing data directory is no proof:
+	// after a disk loss, new data would start a second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
@@ -78,9 +79,11 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore updates the cluster ID in the machine's setup state after a restore has changed this ID. The new ID comes from the join
-// token, and must match the ID in the data directory. A machine without data accepts the ID if it already has the CA certificate that
-// the token identifies.
+// followRestore copies the cluster ID from the join token to the machine's setup state. This is needed after a restore, which changes
+// the ID.
+//
+// The data directory must already have the new ID. If the machine has no data, it must instead have the CA certificate that the token
+// names.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return

@@ -142,7 +142,7 @@ func (o *keysOptions) createSecret(ctx context.Context, api *kubeAPI, files map[
 		if err != nil {
 			return clierr.WithHint(err, "The new keys need the previous secret, to revoke its token. Raise keys.version by exactly 1.")
 		}
-		// An invalid token needs no revocation, because no member has accepted it. The error is therefore ignored.
+		// Ignore a parse error. A malformed token has never worked, so it does not have to be revoked.
 		id, _ := kv.ParseSecretToken(cmp.Or(textfile.Lines(old.Data["root.token"])...))
 		files[formerName], files[versionName] = fmt.Appendf(old.Data[formerName], "%x\n", id[:]), fmt.Appendln(nil, o.version)
 	}
@@ -189,12 +189,13 @@ func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[s
 	return nil
 }
 
-// formedVariable names an environment variable that tells a pod that the cluster was already created. A single pod without data then
-// does not create a new, empty cluster. After a scale-down, the cluster's data may still be on the volumes of the removed pods.
+// formedVariable names the environment variable that tells a pod that the cluster was already created. It keeps a single pod without
+// data from creating a new, empty cluster. This matters after a scale-down to one pod, when only the volumes of the removed pods may
+// have the data.
 const formedVariable = "POD_CLUSTER_FORMED"
 
-// recordFormation waits until the cluster exists, and records this in a Kubernetes ConfigMap. The ConfigMap keeps a pod without data
-// from creating a new cluster; see formedVariable. Like the volumes and secrets, it remains after the Helm release is uninstalled.
+// recordFormation waits until the cluster exists, and records this fact in a Kubernetes ConfigMap. From then on, a pod with an empty
+// disk does not form a new cluster; see formedVariable. The ConfigMap survives 'helm uninstall', as the volumes and secrets do.
 func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name string) error {
 	for end := time.Now().Add(time.Hour); !o.formed && !memberResponds(o.service); {
 		if !retry.Sleep(ctx, time.Second) || time.Now().After(end) {

@@ -93,8 +93,9 @@ func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []strin
 	return ips, len(results), err
 }
 
-// announce returns the pod's generation, a number that identifies the latest restore or recovery, with an HMAC. The HMAC also covers
-// the nonce and the pod's DNS domain. So the result cannot be replayed for another request, or in another installation that has the
+// announce returns the generation number as text, signed with an HMAC. This number identifies the cluster's latest restore or recovery.
+//
+// The HMAC includes the nonce and the pod's DNS domain. This prevents a replay for another request, or in another installation with the
 // same secret.
 func (p pod) announce(generation int64, nonce string) (string, error) {
 	data, err := os.ReadFile(keysDir + "/secret")

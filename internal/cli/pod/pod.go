@@ -1,7 +1,7 @@
 // Package pod contains the commands for the pods of the Helm chart. Only 'concord pod keys' uses the Kubernetes API.
 //
-// Each restore or recovery creates a new cluster, called a generation. It has a new name, so old members never connect to it. It has
-// new data directories, so no data is overwritten. Each pod asks the other pods for their generation, and joins the newest one.
+// Each restore or recovery creates a new cluster, called a generation. A generation has its own cluster name and data directories, so
+// old members cannot connect and old data is kept. Each pod asks the other pods for their generation, and joins the newest one.
 package pod
 
 import (

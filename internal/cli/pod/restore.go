@@ -111,9 +111,9 @@ func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 	return nil
 }
 
-// startGeneration starts a restored or recovered cluster (a new generation), and waits until the other pods have joined it. The function
-// create writes the data of that cluster. This pod's member is stopped first, to free its memory for create. If create fails, the member
-// continues with its old data.
+// startGeneration starts a restored or recovered cluster, and waits until the other pods have joined it. It first stops this pod's
+// member, to free memory. It then calls create(), which writes the new cluster's data. If create() fails, the member restarts with its
+// old data.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
 	if isModeEtcd() {
 		return clierr.Usage(errors.New("this command needs the mode serve"),

@@ -31,8 +31,8 @@ import (
 )
 
 const (
-	// drainTime is how long a pod still accepts connections after the signal to stop. Kubernetes removes the
-	// pod from its Service only after it has sent the signal.
+	// drainTime is how long a pod keeps accepting connections after the signal to stop. New connections still arrive, because
+	// Kubernetes sends the signal before it removes the pod from the Service.
 	drainTime = 3 * time.Second
 	// restartPause is the time between a failure of the member and its next start.
 	restartPause = 10 * time.Second
@@ -107,8 +107,8 @@ func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Contex
 
 // obstacle returns why the member must not start yet, or "".
 //
-// A pod without data could overlook an existing cluster while DNS fails. So it waits until the headless service resolves. With 'concord
-// etcd', only pod 0 does this. The other pods wait for pod 0, which is part of every new cluster.
+// A pod without data needs DNS to find an existing cluster, so it waits until the Kubernetes headless service resolves. With 'concord
+// etcd', only pod 0 waits for DNS. The other pods wait for pod 0, which is part of every new cluster.
 func (s *supervisor) obstacle(ctx context.Context) string {
 	generation, _ := readNumber(generationFile) // runMember reports the error
 	switch {
@@ -219,9 +219,9 @@ func awaitLock(ctx context.Context, path string) (io.Closer, error) {
 	}
 }
 
-// These environment variables let a pod detect outdated cryptographic keys. POD_KEYS_VERSION is the key version that the Helm value
-// keys.version requests. POD_NEWEST_KEYS_VERSION is the newest version that 'concord pod keys' has published; it survives a loss of the
-// volumes. The Helm chart sets both, unless the user provides the Kubernetes secret.
+// A pod uses these environment variables to detect outdated cryptographic keys. The first holds the requested version of the keys (Helm
+// value keys.version). The second holds the newest version that 'concord pod keys' has published, which is known even after all volumes
+// are lost. The Helm chart sets neither if the user provides the Kubernetes secret.
 const wantedKeysVariable, newestKeysVariable = "POD_KEYS_VERSION", "POD_NEWEST_KEYS_VERSION"
 
 // checkKeysVersion returns an error if the pod's Kubernetes secret contains outdated cryptographic keys, for example after a Helm
@@ -240,9 +240,8 @@ func checkKeysVersion() error {
 	return writeNumber(keysFile, given)
 }
 
-// checkKeys checks the version number of the cryptographic keys in a Kubernetes secret. The arguments are the actual version, the
-// required version (0 for any), and the lowest allowed version. A secret without a version has the original keys, which count as
-// version 1.
+// checkKeys returns an error if a Kubernetes secret holds the wrong version of the cluster's cryptographic keys. It requires given >=
+// newest, and given == wanted unless wanted is 0. A secret without a version counts as version 1.
 func checkKeys(given, wanted, newest int64) error {
 	given = max(given, 1)
 	if wanted != 0 && given != wanted {

@@ -202,9 +202,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// Normally, overwrite the old profile only if it has the same cluster ID. Make an exception if both profiles come from browser
-	// logins, and have the same cluster name and CA certificates. Browser users must log in again after a restore, which changes the
-	// cluster ID.
+	// Overwrite the old profile only if it is for the same cluster. Normally, the cluster IDs must match. For two browser logins, the
+	// same cluster name and CA certificates are enough. This lets a user log in again after a restore has changed the cluster ID.
 	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
 		old.Cluster == p.Cluster {
 		return old, err

@@ -68,8 +68,8 @@ func target(ctx context.Context, env *cmdutil.Env) (*profile.Profile, error) {
 	return p, err
 }
 
-// trustsEndpoints reports whether a member at --endpoints has a certificate from the private authority in the profile with the given
-// name. The profile's cluster has then moved to these addresses, as after a restore. Flags for TLS make the result false.
+// trustsEndpoints reports whether --endpoints points to the cluster of the named profile, which may have moved after a restore. It
+// connects, and verifies the server's certificate with the profile's private CA. It returns false if the user has set TLS flags.
 func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	saved, err := profile.Load(name)
 	if err != nil || env.HasSecurityFlags() || saved.ServerName != certs.MemberName {

@@ -111,7 +111,8 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 	return err
 }
 
-// explain returns the reason for the state of an instance, with the last line of its output and the time at which the failure began.
+// explain describes why a service instance is in its current state. If known, it adds the last line that the instance has printed, and
+// the start time of the failure.
 func explain(in *service.Instance) string {
 	text, lines := in.Reason, strings.TrimSpace(in.Output)
 	if lines != "" {

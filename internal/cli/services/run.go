@@ -91,8 +91,8 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// leaderWait is the timeout for cluster requests that must not delay this command for long. For example, the child process must start
-// even if the cluster has no leader.
+// leaderWait is a short timeout for requests to the cluster. It keeps a cluster without a leader from blocking this command, for
+// example before it starts the child process.
 const leaderWait = 2 * time.Second
 
 // prepare sets s.instance and checks that the cluster would accept its registration. It succeeds even if the cluster is unavailable.
@@ -121,8 +121,8 @@ func (s *serviceProcess) prepare(ctx context.Context) error {
 	return nil
 }
 
-// awaitCluster waits until the cluster has a leader or ctx ends. It then recomputes the default address of s.instance from the member
-// list. The earlier guess from the client's endpoints can be 127.0.0.1, which other machines cannot reach.
+// awaitCluster waits until the cluster has a leader or ctx ends. It then uses the member list to choose the default address of the
+// service instance. Until then, that address is only a guess, such as 127.0.0.1, which other machines may be unable to reach.
 func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 	s.report("the cluster is unavailable; the program starts, and is registered later")
 	for reported := false; ; reported = true {
@@ -173,8 +173,8 @@ type serviceProcess struct {
 	announced string
 }
 
-// run runs the user's program, unless ctx is already canceled. A later cancellation does not stop the program, because it may come from
-// SIGHUP. Many programs must keep running after that signal.
+// run runs the user's program, unless ctx is already canceled. Once started, the program keeps running even if ctx is canceled. The
+// reason is that SIGHUP can cancel ctx, and many programs must survive this signal.
 func (s *serviceProcess) run(ctx context.Context, program []string, drain time.Duration) error {
 	cmd := s.command(program) // before keepRegistered, which can change the instance
 	s.announced = s.instance.HostPort()
@@ -244,11 +244,10 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-// listensElsewhere reports whether the child process listens only at the address that it was given at its start, and not at the address
-// to register. Such a child would never be registered.
+// listensElsewhere reports whether the child process listens on the wrong address, and so can never be registered. The child was given
+// the address s.announced at its start, but the service's address may have changed since.
 //
-// The address to register is tested last. Otherwise, a child that starts listening on all addresses between the two tests would be
-// reported wrongly.
+// The old address is tested first. In the other order, a child that starts listening between the two tests could cause a false alarm.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
@@ -267,11 +266,12 @@ const (
 	portPoll = 25 * time.Millisecond
 	// portHint is the delay before the warning that the service's port accepts no connections.
 	portHint = 5 * time.Second
-	// bindTime delays the registration of a service instance if another process already uses its port. The new instance usually fails
-	// to bind the port, and exits within this time. The registration of the other process is then not overwritten.
+	// bindTime is how long to wait before registering a service instance whose port is already in use. Such an instance usually fails
+	// to bind the port, and exits within this time. Registering it at once would overwrite the registration of the process that owns
+	// the port.
 	bindTime = 500 * time.Millisecond
-	// takeoverTime is how long to wait for another process to deregister the same service instance on the same port. If the child
-	// process is still running after this time, the two are assumed to share the port.
+	// takeoverTime limits the wait for another process that is still registered with the same instance ID and port. If our child
+	// process is still running after this time, both processes are assumed to share the port, and the registration proceeds.
 	takeoverTime = 10 * time.Second
 	// registerGrace is how long a running registration request may continue after this command was told to stop.
 	registerGrace = 5 * time.Second
@@ -307,9 +307,9 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// Give the registration some time to finish after ctx is canceled. An aborted call might still register the instance, and this
-		// process could not deregister it. The time is limited, because the child process receives its stop signal only after this
-		// call.
+		// Let the registration request finish even if ctx is canceled. An aborted request could still take effect, and leave a
+		// registration that this process cannot remove. Wait at most registerGrace, because the wait delays the shutdown of the child
+		// process.
 		registering, cancel := retry.WithGrace(ctx, registerGrace)
 		r, err := register(registering, s.std, s.client, s.instance, s.ttl)
 		cancel()

@@ -105,7 +105,8 @@ func completeInstance(ctx context.Context, stderr io.Writer, c *client.Client, i
 	return withAddress(ctx, stderr, c, in, members)
 }
 
-// withAddress returns the instance with all defaults. The default address depends on the addresses of the members.
+// withAddress validates a service instance and fills in its defaults. The default address is the IP address from which this machine
+// connects to the cluster.
 func withAddress(ctx context.Context, stderr io.Writer, c *client.Client, in service.Instance, all []kv.Member) (service.Instance, error) {
 	if in.Address == "" {
 		addrs := c.Endpoints()

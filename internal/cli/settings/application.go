@@ -63,8 +63,8 @@ func (a *application) forgetStart() {
 	a.err = nil
 }
 
-// after returns a task that first runs enableAuth, and then Main. If Main ran first, it could create a user or a token, and
-// authentication could then not be enabled automatically.
+// after returns a task that runs enableAuth, and then the application's main function. The order matters: once the application has
+// created a user or a token, authentication cannot be enabled automatically.
 func (a *application) after(enableAuth daemon.Task, node *concord.Node) daemon.Task {
 	a.node = node
 	return func(ctx context.Context, srv *server.Server) error {
@@ -83,7 +83,8 @@ func (a *application) after(enableAuth daemon.Task, node *concord.Node) daemon.T
 	}
 }
 
-// run calls Main, and stops the member when Main returns. If the member has failed first, the failure decides what happens next.
+// run calls the application's Main function, and then stops the member if it is still running. It saves the error of Main, unless that
+// error only reports the end of the member or of ctx.
 func (a *application) run(ctx context.Context, node *concord.Node) {
 	err := a.Main(ctx, node)
 	ended := hasEnded(ctx, node)

@@ -97,8 +97,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Test the token to find out whether authentication was enabled with it. Bootstrap's result is not reliable: it is also false if an
-	// earlier call succeeded, but its response was lost.
+	// Check whether the cluster now accepts the root token. The result of Bootstrap does not show this. It is false even if an earlier
+	// call, whose response was lost, has installed the token.
 	_, unknown := f.node.TokenCaller(ctx, id)
 	switch {
 	case unknown == nil && path == f.generatedFile:

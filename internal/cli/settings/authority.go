@@ -108,11 +108,11 @@ func machineAddrs() (all []netip.Addr) {
 	return all
 }
 
-// JoinedPeerAddrs returns the peer addresses that a member advertises if "join-only" is set. They are not saved, because they can
-// change.
+// JoinedPeerAddrs returns the peer addresses that a member with the setting "join-only" advertises. They are not saved, because they
+// can change.
 //
-// seeds[0] is the address at which 'concord join' has reached the cluster. By default, the result is the local address on the route to
-// it. The cluster's first member has no seeds, and advertises its addresses in all networks.
+// The default is the local address from which this machine reaches seeds[0], the member that 'concord join' has contacted. The
+// cluster's first member has no seeds, and advertises its addresses in all networks.
 func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	switch { // the start of the member reports errors
 	case len(s.Cluster.Advertise) > 0:
@@ -126,8 +126,8 @@ func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	return addrs
 }
 
-// reachesNetwork reports whether addrs contains more than loopback addresses. If it does not, the network may come up later. The member
-// must then find its addresses itself, because it never changes a configured loopback address.
+// reachesNetwork reports whether addrs contains a non-loopback address. If not, the network may not be up yet. Do not configure the
+// member with such addresses: it would keep them even after the network is up.
 func reachesNetwork(addrs []string) bool {
 	return slices.ContainsFunc(addrs, func(addr string) bool {
 		host, _, _ := net.SplitHostPort(addr)

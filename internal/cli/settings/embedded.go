@@ -65,8 +65,8 @@ func setFromCode(f *pflag.Flag, value string) error {
 	return nil
 }
 
-// checkSingleMember returns an error if the settings ask for a cluster, but name none. Each copy of the application would otherwise
-// have a store of its own.
+// checkSingleMember detects incomplete cluster settings, such as a cluster secret without --cluster or --peers. Without this error,
+// each process of the application would silently run its own separate store.
 func (s *Member) checkSingleMember() error {
 	if s.Cluster.Name != "" || len(s.Peers.All) > 0 {
 		return nil

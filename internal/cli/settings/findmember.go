@@ -35,7 +35,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 		return err
 	}
 	isRemoved := func(m backup.FoundMember) bool { return m.Removed }
-	// With --leave-on-stop, a removed member is only stopped. It must keep its directory, because a new one could form a second cluster.
+	// Ignore the data directories of removed members, except with --leave-on-stop. With that flag, a normal stop also removes the
+	// member. The member must then reuse its directory: with an empty one, it could form a second cluster.
 	if !s.Cluster.LeaveOnStop {
 		members = slices.DeleteFunc(members, isRemoved)
 	}
@@ -94,9 +95,8 @@ const (
 	localPortStep   = 100
 )
 
-// findPorts chooses a member and its ports for this process, because one machine can host several members. It picks the first member
-// whose client and peer ports it can open. Concurrent processes thus pick different members. It tries existing, stopped members first,
-// on their usual ports; see localPort.
+// findPorts decides which of this machine's members this process runs. It takes the first member whose client and peer ports it can
+// open, so two processes get different members. Existing, stopped members are tried first, on their usual ports; see localPort.
 func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) error {
 	type choice struct {
 		backup.FoundMember
@@ -130,8 +130,8 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 
-// findPortsOfNamedMember listens on the first free pair of ports, if the member may choose its ports. A member that restarts
-// while the others run thus gets its ports back.
+// findPortsOfNamedMember listens on the first free pair of client port and peer port, if ports are chosen automatically. A restarted
+// member thus gets its old ports back, as long as the other local members still hold theirs.
 func (s *Member) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil

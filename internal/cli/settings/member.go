@@ -124,8 +124,8 @@ func (s *Member) AddFlags(flags *pflag.FlagSet) {
 
 // SetValueRules defines how [flagvalue.Check] treats empty values, zeros and paths in the flags of [Member.AddFlags].
 func SetValueRules(flags *pflag.FlagSet) {
-	// For most flags, an empty or zero value causes only a warning, because a member must still start with a command line that an earlier
-	// release accepted.
+	// By default, only warn about an empty or zero flag value. Earlier releases accepted such values, and existing command lines must
+	// keep working.
 	flags.VisitAll(func(f *pflag.Flag) { flagvalue.OnEmpty(flags, flagvalue.Warn, f.Name) })
 	flagvalue.OnEmpty(flags, flagvalue.Reject, "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient")
 	flagvalue.OnZero(flags, flagvalue.Warn, "bootstrap-expect", "dns-rate", "max-connections", "max-connections-per-address", "max-streams",

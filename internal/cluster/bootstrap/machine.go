@@ -28,8 +28,8 @@ type Settings struct {
 	ClientAddrs []string
 	// Keep is true if an operator has decided that this process keeps its data if a second cluster with the same name is found.
 	Keep bool
-	// Lineage contains the current and all previous IDs of the cluster. If two clusters have one of these IDs in common, they were once
-	// the same cluster. Other code detects this case, so the bootstrap does not report it as a [DuplicateCluster].
+	// Lineage contains the current ID and all previous IDs of the cluster. Two clusters that share one of these IDs were once a single
+	// cluster. The bootstrap does not report such a pair as a [DuplicateCluster], because other code detects the split.
 	Lineage []uint64
 	// History is true if this process wants a new cluster to record the history of its key changes; see [Proposal.History].
 	History bool
@@ -187,8 +187,8 @@ type Machine struct {
 	startedAt, proposedAt, enoughSince time.Duration
 	// proposerSeenAt is the last time at which this process had a sign of life from the process whose proposal it has accepted.
 	proposerSeenAt time.Duration
-	// started is true after the first call of Step. enough is true while this process is in the phase Free and has found enough other
-	// processes to propose a cluster.
+	// "started" is true after the first call of Step. "enough" is true while this process has found enough peers to propose a cluster,
+	// and is not yet bound to a proposal (phase Free).
 	started, enough bool
 	// delays counts the restarts of the search for an existing cluster, and delayedAt is the time of the last one. The search restarts
 	// if it may have missed a cluster; see [Input.Delayed].
@@ -226,8 +226,8 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 	return &Machine{settings: set, names: slices.Sorted(maps.Keys(set.Peers)), random: random, rec: rec, peers: map[string]*peer{}}, nil
 }
 
-// maxDelays limits how often a process restarts its search for an existing cluster; see [Input.Delayed]. Each query timeout restarts
-// the search. Without a limit, one address that drops all packets would block the bootstrap forever.
+// maxDelays limits how many times a process repeats its search for an existing cluster. The process searches again whenever a query
+// times out; see [Input.Delayed]. Without a limit, one unreachable address would block the bootstrap forever.
 const maxDelays = 3
 
 // anyCluster is a placeholder for the cluster ID in [Status].Joins. The process is still searching for a cluster to join, and must not

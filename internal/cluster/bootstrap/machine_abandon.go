@@ -20,10 +20,10 @@ import (
 // This is the quorum-based termination protocol of Skeen ("A Quorum-Based Commit
 // Protocol", 1982). The quorum is all members except one.
 
-// abandon permanently gives up one proposal to form a cluster, and reports whether it has found one to give up.
+// abandon permanently gives up one proposal to form a cluster. It returns false if there is nothing to give up.
 //
-// There are two cases. This process has accepted the proposal, but a new process has since replaced the proposer. Or another member of
-// the proposed cluster has already given it up.
+// This process gives up an accepted proposal if a new process has taken the proposer's name. It also gives up a proposal that another
+// proposed member has given up.
 func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false

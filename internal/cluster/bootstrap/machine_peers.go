@@ -145,7 +145,8 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 
 // checkPeerConflicts sets o.problem if the peer o has the same ID or name as another reachable peer.
 //
-// If the two share a name and also an address, o has simply replaced the other peer. That peer is forgotten once o has responded.
+// The same name at the same address is no conflict: o has replaced an earlier process. The earlier process is removed from m.peers once
+// o has responded.
 func (m *Machine) checkPeerConflicts(key string, o *peer) {
 	for _, k := range slices.Sorted(maps.Keys(m.peers)) {
 		x := m.peers[k]

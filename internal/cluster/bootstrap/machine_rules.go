@@ -10,8 +10,8 @@ import (
 // checkExistingCluster sets out.Err if the peers have formed a cluster without this process. It reports whether the bootstrap may stop
 // now.
 //
-// The bootstrap must continue while this process takes part in forming another cluster. Otherwise, the process could end up in both. It
-// must first withdraw its own proposal, or await the result of one that it has accepted.
+// The bootstrap may not stop while this process has an undecided cluster proposal, either its own or an accepted one. Otherwise, the
+// process could end up in two clusters.
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
@@ -136,8 +136,8 @@ func (m *Machine) propose() bool {
 	return true
 }
 
-// seesFormerMember reports whether another process waits to join its earlier cluster again. That cluster is probably only stopped. If
-// this process formed a new one, the other process would join it, and serve its clients an empty store.
+// seesFormerMember reports whether a peer is waiting to rejoin its old cluster, which is probably just stopped. Forming a new cluster
+// would then be dangerous. The peer would join the new cluster, and the peer's clients would see an empty store.
 func (m *Machine) seesFormerMember() bool {
 	for _, o := range m.peers { // any order: one match is enough
 		if o.inPhase(Free) && o.status.WasMember && m.seenRecently(o) {
@@ -163,11 +163,11 @@ func (m *Machine) ready(available int) bool {
 	return allAvailable || majorityHasWaited
 }
 
-// resolvePromise is called after this process has accepted a proposal for a new cluster. It leaves the phase Promised once the proposal
-// is known to have succeeded or failed.
+// resolvePromise checks whether the cluster that this process has promised to join was formed. The promise holds until the success or
+// failure of that attempt is certain.
 //
-// A timeout is not enough, because a silent proposer may already have formed the cluster. By accepting a second proposal, this process
-// could end up in two clusters.
+// There is no timeout, because the cluster may exist even if its proposer is silent. After a timeout, this process could join a second
+// cluster.
 func (m *Machine) resolvePromise() bool {
 	p := m.rec.Proposal
 	for _, o := range m.peers { // any order: one match is enough
@@ -201,8 +201,8 @@ func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// If this process has abandoned the proposal p, ignore a report of success from the proposer. The other members may have withdrawn
-	// their acceptance too.
+	// If this process has withdrawn from the proposed cluster p, do not trust the proposer's claim that the cluster was formed. The
+	// other members may have withdrawn too.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }
@@ -290,7 +290,8 @@ const (
 	voteNo
 )
 
-// voteOf returns the reaction of the member x to p, which is the proposal of this process.
+// voteOf reports whether the member x has accepted the cluster p that this process has proposed. The result is voteYes, voteNo or
+// votePending.
 func (m *Machine) voteOf(p *Proposal, x *Member) vote {
 	o := m.findMember(x)
 	timedOut := m.now-m.proposedAt > m.settings.Lost

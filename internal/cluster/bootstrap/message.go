@@ -31,8 +31,8 @@ type Proposal struct {
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
-	// History is true if the new cluster starts with its change history enabled. All founding members that have responded must request
-	// this with [Settings.History]. Concord versions with feature level 1 never set this field.
+	// History is true if the new cluster starts with its change history enabled. This requires [Settings.History] on every founding
+	// member that has responded to the proposer. Concord versions with feature level 1 never set this field.
 	History bool `json:"history,omitempty"`
 	// Level is the initial feature level of the new cluster. It is the lowest [Status.Level] of the proposer and of the proposed
 	// members that have responded. The cluster starts at a higher level if [Proposal.History] requires one.
@@ -104,7 +104,7 @@ type Record struct {
 	// Phase is the state of the process in the protocol. Proposal is nil in phase Free.
 	Phase    Phase     `json:"phase,omitempty"`
 	Proposal *Proposal `json:"proposal,omitempty"`
-	// Abandoned are the cluster IDs of proposals that this process has permanently abandoned.
+	// Abandoned lists the IDs of proposed clusters from which this process has permanently withdrawn.
 	Abandoned []uint64 `json:"renounced,omitempty"`
 }
 
@@ -139,7 +139,7 @@ type Status struct {
 	// PeerAddrs and ClientAddrs are the addresses of the sender.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Keep is true if an operator has decided that the sender keeps its data if a second cluster with the same name is found.
+	// Keep matters when two clusters with the same name are found. It is true if an operator has chosen to keep the sender's data.
 	Keep bool `json:"keep,omitempty"`
 	// Lineage contains the current and the previous IDs of the sender's cluster; see [Settings.Lineage]. Older versions of Concord do
 	// not send it.

@@ -53,8 +53,8 @@ type Config struct {
 	Gossip Gossip
 	// Seeds configures discovery through known peer addresses. It works only if [Config.Identify] is set.
 	Seeds Seeds
-	// Identify requests the announcement of the process at a peer address over an authenticated peer
-	// connection. It is called concurrently with a timeout of 5 s and must return when ctx ends.
+	// Identify asks the process at peerAddr to describe itself, over an authenticated connection. It is called concurrently, with a
+	// timeout of 5 s, and must return when ctx ends.
 	Identify func(ctx context.Context, peerAddr string) (Announcement, error)
 	// Logger receives a message when a failure starts, changes or ends. The default discards all
 	// messages.

@@ -36,13 +36,11 @@ func (d *Discovery) SetGossipKeys(keys [][]byte) error {
 	return setKeys(d.keyring, keys)
 }
 
-// setKeys replaces all keys of the keyring. keys[0] becomes the encryption key. Calls must not be
-// concurrent.
+// setKeys replaces all keys of the gossip keyring. keys[0] becomes the encryption key. Calls must not be concurrent. At most one packet
+// is lost during the change.
 //
-// When memberlist removes a key from its slice, it moves the following keys, which other goroutines
-// may be reading. Removing the last key moves nothing. Therefore setKeys removes the last key until
-// no unwanted key remains, and then adds the wanted keys again. At most one packet is lost during
-// this change.
+// Only the last key of a keyring can be removed safely. For any other key, memberlist shifts a slice that other goroutines may be
+// reading. So setKeys removes keys from the end, and then adds the wanted ones again.
 func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	wanted := func(k []byte) bool {
 		return slices.ContainsFunc(keys, func(other []byte) bool { return bytes.Equal(k, other) })

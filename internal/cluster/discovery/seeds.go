@@ -193,8 +193,8 @@ func (r *seedRound) report(ctx context.Context, target string, err error) {
 	r.problems.report(r.name(), target, err)
 }
 
-// reportLookup logs when the DNS lookup of a seed address fails or recovers. It ignores seeds of the form IP:PORT. Their lookup always
-// succeeds, so the log would report a recovery even if the seed is still unreachable.
+// reportLookup logs when the DNS lookup of a seed address starts or stops failing. It skips seeds of the form IP:PORT, whose lookup
+// always succeeds. Reporting that success would make an unreachable seed look healthy.
 func (r *seedRound) reportLookup(ctx context.Context, target string, err error) {
 	r.mu.Lock()
 	isQueried := r.found[target]

@@ -149,9 +149,8 @@ func (e *conn) Write(b []byte) (sent int, err error) {
 		case e.write.passed():
 			return sent, e.fail("write", os.ErrDeadlineExceeded)
 		case !l.route.Cut && e.peer.closed && e.arrived() == len(e.inbox):
-			// The peer has closed the connection. Return EPIPE only when all data from the peer has passed the simulated network delay.
-			// If EPIPE came sooner, gRPC would spin while it waits for that data. A spinning goroutine stops virtual time, so the data
-			// would never arrive.
+			// The peer has closed the connection, and all its data has arrived. EPIPE must not be returned earlier, because gRPC would
+			// then wait for that data in a busy loop. A busy loop stops the test's virtual clock, so the data would never arrive.
 			return sent, e.fail("write", syscall.EPIPE)
 		case len(b) == 0:
 			return sent, nil

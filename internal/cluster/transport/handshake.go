@@ -30,10 +30,10 @@ type hello struct {
 	purpose  uint8
 	cluster  uint64
 	from, to uint64 // to is 0 in a call
-	// incarnation changes each time that the sender's process restarts.
+	// The field "incarnation" changes each time the sender's process restarts.
 	//
-	// A member opens three connections to each peer, one per [Channel]. They all have the same value in "link", which shows that they
-	// belong together. Connections for a single stream or call use 0.
+	// The field "link" is an ID shared by the three connections that a member opens to one peer, one per [Channel]. It is 0 for an
+	// extra connection that carries a single stream or call.
 	incarnation, link uint64
 	scope             uint32 // see scopeChecksum
 }

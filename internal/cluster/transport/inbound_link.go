@@ -56,9 +56,8 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed identifies the peer's newest link that has carried a message or ping, by its sequence number. This is either this link,
-	// or an earlier one that it has replaced. When this link ends, connEnded reports that number as lost. 0 means that there is nothing
-	// to report.
+	// lastUsed tells connEnded which link to report as lost, by sequence number; 0 means none. It is set to this link's number when the
+	// first message or ping arrives. Until then, it can hold the value from the peer's previous link.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.

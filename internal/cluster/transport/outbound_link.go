@@ -111,9 +111,8 @@ func (l *outboundLink) pingOn(ch Channel) {
 	l.queues[ch].put(kindPing, b[:])
 }
 
-// readPongs reads the responses to pings. On the Control channel, it returns an error if the peer
-// does not respond within PeerTimeout. On the other channels, responses arrive only when
-// [outboundLink.drain] has sent a ping.
+// readPongs reads the peer's responses to pings until an error occurs. On the Control channel, silence for longer than PeerTimeout is
+// an error. Other channels have no timeout, because they are pinged only by [outboundLink.drain].
 func (l *outboundLink) readPongs(conn net.Conn, ch Channel) error {
 	r := frameReader{r: conn, max: 8, reuse: true}
 	if ch == Control {

@@ -257,8 +257,8 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// reportUp calls Handler.PeerUp if the link l proves that the peer is reachable. A link that was opened before the last
-// Handler.PeerDown may be broken. It is proof only after the peer has answered a new ping on it.
+// reportUp calls Handler.PeerUp if the link l is known to work. That is the case if l was opened after the last call of
+// Handler.PeerDown. An older link may be broken, so the peer must first answer a new ping on it.
 func (p *peer) reportUp(l *outboundLink) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -296,9 +296,8 @@ func (p *peer) reportDown(incarnation, opened uint64) {
 	}
 }
 
-// inboundUp is called when the peer has connected to this member. If the inbound and outbound links lead to different processes, the
-// peer has restarted. inboundUp then closes the outbound link, but only if it is the older link. Otherwise, the inbound link may be the
-// stale one.
+// inboundUp is called when the peer has connected to this member. It closes the outbound link if that link is left over from before a
+// restart of the peer. Such a link is older than the inbound link, and leads to a different process.
 func (p *peer) inboundUp(inbound *inboundLink) {
 	if l := p.link.Load(); l != nil && l.incarnation != inbound.incarnation && l.opened < inbound.opened {
 		l.fail(errRestarted)

@@ -12,7 +12,8 @@ import (
 const (
 	// renewRetry is the delay after a failed renewal of a link before the next attempt.
 	renewRetry = 2 * time.Second
-	// drainTimeout limits the wait until the peer has read all messages on a replaced link.
+	// drainTimeout applies when the connections to a peer are replaced. It limits the wait for the peer to read the last messages on
+	// the old connections.
 	drainTimeout = time.Second
 )
 
@@ -32,9 +33,9 @@ func (t *Transport) Renew() {
 	}
 }
 
-// renewLink opens new connections that replace those of l, and returns them. The caller must call
-// the method serve of the result. After a failure, renewLink returns nil. If the new connections
-// cannot be opened, l remains in use. If their handshake fails, l is closed too.
+// renewLink replaces the link l by a link with new connections. The caller must call serve() on the returned link.
+//
+// The result is nil after a failure. If dialing fails, l remains in use. If the handshake fails, l is closed too.
 func (p *peer) renewLink(l *outboundLink) *outboundLink {
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
 	defer cancel()

@@ -309,11 +309,10 @@ func (t *Transport) RemovePeer(id uint64) {
 	t.closeInbound(id)
 }
 
-// Separate makes the transport reject the given members, and all unknown members. Use it after a disaster recovery, because members of
-// the old cluster may still run with the same cluster ID.
+// Separate makes the transport reject the given members, and all unknown members. Use it after a disaster recovery, because the old
+// cluster may still run with the same cluster ID.
 //
-// The rejection carries the reason [OtherHistory]. With the reason [Removed], those members would think that the old cluster had
-// removed them.
+// Rejected members receive [OtherHistory] rather than [Removed], so that they do not think that their own cluster has removed them.
 func (t *Transport) Separate(removed []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -30,8 +30,8 @@ type Entry struct {
 	// Path is nil unless the format has nested maps.
 	Path *Path
 
-	// outline is the form of Key that [Merge] compares. In it, a name such as "/api/v1" becomes ".api.v1", so that it does not look
-	// like nested maps; see [outlineOf]. It is empty if it would equal Key.
+	// outline, if not empty, is used instead of Key by [Merge]. It hides slashes that do not mean nesting: the name "/api/v1" becomes
+	// ".api.v1". See [outlineOf].
 	outline string
 	// typed is the value as a boolean, number or list. If it is set, [Encode] writes it instead of the string value; see [WithTypes].
 	typed *typedValue

@@ -37,9 +37,10 @@ func (s Selector) Check() error {
 	return fmt.Errorf("%q is not a number from 1, base or NAME=VALUE", s)
 }
 
-// Select returns the documents that match s, in file order. The last argument must list all selectors of the command line. It matters
-// only if s is [Base], which selects the documents without conditions. For example, if env=prod is among the selectors, Base skips
-// documents with the key "env".
+// Select returns the documents that match s, in file order.
+//
+// Also pass all selectors from the command line. The selector [Base] needs them to recognize and skip conditional documents. For
+// example, with the selector env=prod, every document with the key "env" is conditional.
 func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {

@@ -17,8 +17,8 @@ type Layer struct {
 // level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest has one entry for each [role] of this name, such as value or map. The entry comes from the last input ([Layer]) that has
-	// used the name in that role. If that input has several such entries, the first is kept.
+	// latest remembers which entry last defined this name as a value, as a map, and so on; see [role]. A later input ([Layer]) wins
+	// over an earlier one. Within one input, the first entry wins.
 	latest [roles]*layerEntry
 	// replaceable lists the entries that a later input ([Layer]) overrides if it defines this name again. There is one list for each
 	// way to define the name, such as value, map or list; see [role].
@@ -28,8 +28,8 @@ type level struct {
 	keys []*layerEntry
 }
 
-// layerOf finds the last input ([Layer]) that has used this node's name in the role r, for example as a map. It returns the number of
-// that input, or 0 if there is none.
+// layerOf returns the number of the last merged input ([Layer]) that defines the name l in the form r, for example as a map. It returns
+// 0 if there is none.
 func (l *level) layerOf(r role) int {
 	if l.latest[r] == nil {
 		return 0
@@ -43,9 +43,9 @@ type step struct {
 	role role
 }
 
-// replacedBy says which later definitions override this name when configuration files are merged. A file defines a name in a [role],
-// such as value or map. For example, the value in db=1 is overridden by the map in db/port=2. The result lists the overriding roles.
-// Two roles do not override each other if the name's own [Layer] already uses both.
+// replacedBy returns the kinds of definitions ([role]) that override s if they appear in a later configuration file. For example, the
+// plain value db=1 is overridden by the map db/port=2. But if the given [Layer] itself defines the name in both ways, the two kinds can
+// coexist.
 func (s step) replacedBy(layer int) []role {
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {

@@ -36,8 +36,8 @@ const (
 	roles
 )
 
-// outlineOf prepares a name for [Merge], which reads "a/b" as the entry "b" of the map "a". A name with a leading slash, such as
-// "/api/v1", must not be split like this. So its slashes become dots.
+// outlineOf keeps [Merge] from splitting a name such as "/api/v1" into nested maps. If the name starts with a slash, all its slashes
+// become dots. Other names are unchanged.
 func outlineOf(name string) string {
 	if strings.HasPrefix(name, "/") {
 		return strings.ReplaceAll(name, "/", ".")
@@ -83,8 +83,8 @@ func splitName(key, separators string) iter.Seq2[string, role] {
 	}
 }
 
-// roleBefore tells how a key uses one of its name parts. The argument is the text after that part. For example, "db" is a map in
-// "db/port", a list in "db[0]", and a value in "db".
+// roleBefore returns whether a name within a key denotes a map, a list or a value. It decides by the text that follows the name. For
+// example, "db" is a map in "db/port", a list in "db[0]", and a value in "db".
 func roleBefore(rest string) role {
 	switch {
 	case rest == "":

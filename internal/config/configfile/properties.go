@@ -180,7 +180,8 @@ func unicodeEscape(text string) (r rune, size int) {
 	return r, len(`ud83d\ude00`)
 }
 
-// encodeProperties writes only ASCII, because Java programs read the format as ISO 8859-1 or as UTF-8.
+// encodeProperties encodes the entries as a Java properties file. It escapes all non-ASCII characters, so that the file means the same
+// in ISO 8859-1 and UTF-8. Java programs use both encodings.
 func encodeProperties(entries []Entry) []byte {
 	var out bytes.Buffer
 	write := func(text string, isName bool) {

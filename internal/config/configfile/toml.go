@@ -86,9 +86,10 @@ func (t *tomlTree) names(key unstable.Iterator) (path []*node, err error) {
 	return path, err
 }
 
-// open returns the named map or list in parent, and creates it if necessary. In TOML, the syntax that defined a table ([tomlOrigin])
-// decides whether the table may be extended later. So a new child records "origin", and an existing child is returned only if its
-// origin is in "allowed".
+// open returns the named map or list in parent, and creates it if necessary.
+//
+// TOML allows extending a table only if it was defined with certain kinds of syntax. The parameter "allowed" lists these kinds. The
+// parameter "origin" is the syntax to record for a new table.
 func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOrigin) (*node, error) {
 	if child := parent.child(name.text); child != nil && slices.Contains(allowed, t.origins[child]) {
 		return child, nil

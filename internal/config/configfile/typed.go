@@ -19,8 +19,8 @@ func LooksTyped(value []byte) bool {
 
 // WithTypes marks the entries that [Encode] should write as booleans, numbers or lists instead of strings.
 //
-// A value stays a string if the type would change its text. For example, an application would read 1.10 as 1.1, and [Parse] reads [1,
-// 2] without the space. The result untyped lists the keys of such values.
+// A value stays a string if it would be read back as a different text. For example, the number 1.10 would come back as 1.1. The second
+// result lists the keys of such values.
 func WithTypes(format Format, entries []Entry) (typed []Entry, untyped []string) {
 	typed = slices.Clone(entries)
 	for i, e := range entries {

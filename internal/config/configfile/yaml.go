@@ -18,8 +18,8 @@ func parseYAML(text string) ([]tree, error) {
 	return yamlTrees(text, documents)
 }
 
-// ReadYAML parses text into YAML nodes, one per document, which the caller decodes. Like [Parse], it detects valid YAML that would lose
-// a part of the text, but it only returns warnings for that. For example, an unquoted value such as &secret is read as an anchor.
+// ReadYAML parses text into YAML nodes, one per document. It warns if YAML syntax swallows text that was probably meant as a value. For
+// example, an unquoted &secret is an anchor, so the value is empty. [Parse] detects the same mistakes, but here they are never errors.
 func ReadYAML(text string) (documents []*yaml.Node, warnings []string, err error) {
 	if documents, err = yamlDocuments(text); err != nil {
 		return nil, nil, err
@@ -73,8 +73,8 @@ type yamlTree struct {
 // list item or a map entry, but YAML reads it as a string.
 var swallowedSyntax = regexp.MustCompile(`^(?:-|[\w./-]+:)([^\x00-\x7f])`)
 
-// block converts a YAML value at a position where a map or list is allowed. It rejects "-" or "name:" followed by an invisible
-// character instead of a space. Such text looks like a list or map, but YAML reads it as a string.
+// block converts a YAML value that may be a map or a list. It also rejects one mistake: an invisible character in place of the space
+// after "-" or "name:". YAML would silently read such a list or map as a string.
 func (t *yamlTree) block(n *yaml.Node) (*node, error) {
 	if n.Kind == yaml.ScalarNode && n.Style == 0 {
 		if found := swallowedSyntax.FindStringSubmatch(n.Value); found != nil && invisible([]rune(found[1])[0]) {

@@ -64,9 +64,10 @@ func Marker(path, kind string) string {
 // file.
 type FileClaim struct{ marker *os.File }
 
-// Hold reserves the file at path for this process; see [FileClaim]. The caller must first resolve all symbolic links in path.
+// Hold reserves an output file for this process; see [FileClaim]. The path must contain no symbolic links.
 //
-// Call Hold again before each write. In the meantime, the directory may have been deleted, or a link may have changed.
+// Before each write, resolve the links and call Hold again. A link may have changed since the last call, or the directory may have been
+// deleted.
 func (c *FileClaim) Hold(path, source string) error {
 	path = Marker(path, "lock")
 	if holds(c.marker, path) {
@@ -119,8 +120,8 @@ func holds(marker *os.File, path string) bool {
 	return marker != nil && marker.Name() == path && atomicfile.HasName(marker)
 }
 
-// claim reserves the file at path with a shared lock. Processes can share the file only if they pass the same text. The first process
-// writes its text to the file. While the file is locked, a process with another text gets [ErrInUse].
+// claim takes a shared lock on the file at path. The first process to claim the file writes the given text to it. Other processes can
+// share the lock if they pass the same text. With a different text, they get [ErrInUse].
 func claim(path, text string) (*os.File, error) {
 	for range 10 { // retry, because another process can delete the file when it releases its claim
 		if err := touch(path); err != nil {

@@ -37,8 +37,8 @@ func ownName(name string) bool {
 	return name == CurrentLink || name == newLink || strings.HasPrefix(name, ".concord-") || strings.HasPrefix(name, filesPrefix)
 }
 
-// Files is a directory with one file per key, for a program on this machine. The name of a file is its key, unless
-// the system does not allow that name.
+// Files stores configuration keys in a local directory, one file per key, for an application to read. Each file is named after its key,
+// if the operating system allows that name.
 type Files struct {
 	// Dir is the path of the directory. If it exists, it must be empty or have been written by [Files]. Otherwise the error is
 	// [ErrNotEmpty].
@@ -90,10 +90,10 @@ func (f *Files) hold(dir string) error {
 	return nil
 }
 
-// BeforeRead prevents overwriting newer files from another process. Call it before reading the keys from the store. The next write is
-// skipped if another process has written a higher revision since this call.
+// BeforeRead remembers which revision the files have now. Call it before reading the keys from the store. If another process then
+// writes files with a higher revision than these keys, the next write is skipped.
 //
-// Files from before this call are overwritten even if their revision is higher, because a restore can lower the cluster's revision.
+// Files that existed before this call are always overwritten. Their revision may be higher only because the cluster was restored.
 func (f *Files) BeforeRead() {
 	data, _ := os.ReadFile(filepath.Join(f.Dir, revisionFile)) // missing before the first write
 	f.seen = string(data)
@@ -102,11 +102,10 @@ func (f *Files) BeforeRead() {
 // errOutdated means that the files in the directory do not contain the expected keys and values.
 var errOutdated = errors.New("the files have other entries")
 
-// Outdated reports whether another process has changed the files since this process wrote the given entries. It ignores files of a
-// higher revision that were written after [Files.BeforeRead].
+// Outdated reports whether the files no longer hold the given entries, because another process has overwritten them. It returns false
+// if that process wrote a higher revision after [Files.BeforeRead].
 //
-// If the files are unchanged, Outdated also saves the given revision in their directory. This keeps a slower process from overwriting
-// them with older data.
+// Files that still hold the entries are marked with the given revision. A slower process then cannot replace them with older data.
 func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
 	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
 }
@@ -292,7 +291,7 @@ func createEmpty(dir string, access atomicfile.Access) error {
 		return err
 	}
 	existing, err := os.ReadDir(dir)
-	// The directory must be empty, unless ownerFile marks it as Concord's. Another process that starts at the same time may have just
+	// Accept a non-empty directory only if it contains Concord's marker file (ownerFile). A concurrent Concord process may have just
 	// created that file.
 	if err == nil && len(existing) > 0 && !exists(filepath.Join(dir, ownerFile)) {
 		err = fmt.Errorf("%s contains %q: %w", dir, existing[0].Name(), ErrNotEmpty)

@@ -39,8 +39,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 		return errors.Is(err, fs.ErrNotExist)
 	})
 	if previous != "" && hasOnly(dir, previous, names, entries) {
-		// The files already have the right content, so only update their mode and owner. Writing a new set of files would delete an
-		// older set, which an application may still be reading.
+		// The files already have the correct content, so only update their mode and owner. The code below would also delete an older
+		// version of the files, which an application may still be reading.
 		return f.write(filepath.Join(dir, previous), names, entries)
 	}
 	deleteWhere(dir, func(name string) bool { return strings.HasPrefix(name, filesPrefix) && name != previous })

@@ -130,9 +130,10 @@ func listedTypes(keyword *value) (types map[string]bool) {
 	return types
 }
 
-// currentKeyword returns the modern name of a keyword from JSON Schema draft 4. For example, {"minimum": 1, "exclusiveMinimum": true}
-// is now written {"exclusiveMinimum": 1}. In that schema, "minimum" gives "exclusiveMinimum", and the obsolete boolean keyword gives
-// "".
+// currentKeyword translates the keyword v from JSON Schema draft 4 to its modern name.
+//
+// For example, take {"minimum": 1, "exclusiveMinimum": true}. For the first keyword, the result is "exclusiveMinimum". For the second,
+// it is "", because the boolean form no longer exists.
 func currentKeyword(v *value) string {
 	switch v.name {
 	case "minimum", "maximum":

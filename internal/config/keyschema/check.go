@@ -66,9 +66,10 @@ type visit struct {
 	v *value
 }
 
-// check validates v against the subschema n; a nil n accepts all values. v may be only a part of a document, so finding no failure does
-// not prove that the document is valid. If the last argument is true, check also tries to prove this, which costs extra work. It sets
-// result.certain only if the proof succeeds.
+// check validates v against the subschema n; a nil n accepts all values.
+//
+// v may be only partly known, so its unknown parts could still violate n. With prove=true, check does extra work to rule this out, and
+// sets result.certain if it succeeds.
 func (c *checker) check(n *node, v *value, prove bool) result {
 	if c.nesting == maxNesting || !c.spend(1) {
 		c.exhaust()
@@ -98,10 +99,10 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 	return t.result
 }
 
-// test checks the current value against n, the subschema of an "if" or a "not".
+// test validates the current value against n, the subschema of a JSON Schema "if" or "not".
 //
-// An empty map is not stored as a key, so other checks may assume that a missing property is an empty map. test turns this assumption
-// off.
+// Here, a missing property always counts as missing. Other checks may treat it as an empty map, because the store has no keys for empty
+// maps.
 func (t *visit) test(n *node) result {
 	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
 	t.assumeEmptyMaps = false

@@ -105,8 +105,8 @@ func (t *visit) checkSize() {
 	}
 }
 
-// possibleNames returns an upper bound for the number of properties in the map that is being validated. Counting the keys is not
-// enough. The validator may see only some of the keys, and an empty nested map has no key at all.
+// possibleNames returns an upper bound for the number of properties in the map that is being validated. The map can have more
+// properties than its store keys show. Some keys may be unknown to the validator, and a property that is an empty map has no key.
 func (t *visit) possibleNames() int {
 	count := len(t.v.children)
 	if t.v.kind == someKeys {

@@ -28,8 +28,8 @@ type compiler struct {
 // Compile compiles a JSON Schema of draft 4 to 2020-12. It reads no file and opens no connection.
 func Compile(document []byte) (*Schema, error) { return CompileMode(document, false) }
 
-// CompileMode is like [Compile]. If strict is true, the schema interprets the text of each key as exactly one type, accepts only numbers in
-// JSON syntax, and enforces the keyword "format".
+// CompileMode is like [Compile], but can enable strict mode. In strict mode, each stored value has exactly one type, numbers must use
+// JSON syntax, and the keyword "format" is enforced.
 func CompileMode(document []byte, strict bool) (*Schema, error) {
 	if len(document) > MaxSize {
 		return nil, errors.New("the schema is larger than 1 MiB")
@@ -125,7 +125,7 @@ func (c *compiler) members(v *value) []*value {
 	return v.children
 }
 
-// knownKeywords contains the keywords that have an effect, and the annotations.
+// knownKeywords lists the JSON Schema keywords that this package recognizes. It includes purely descriptive keywords, such as "title".
 const knownKeywords = " $schema $id id $ref $defs definitions $anchor $dynamicRef $dynamicAnchor $recursiveRef $recursiveAnchor " +
 	"type enum const allOf anyOf oneOf not if then else minimum maximum exclusiveMinimum exclusiveMaximum multipleOf " +
 	"minLength maxLength pattern properties patternProperties additionalProperties unevaluatedProperties propertyNames required " +
@@ -133,7 +133,7 @@ const knownKeywords = " $schema $id id $ref $defs definitions $anchor $dynamicRe
 	"unevaluatedItems contains minContains maxContains minItems maxItems uniqueItems " +
 	"$comment title description default examples deprecated readOnly writeOnly "
 
-// node compiles the subschema v, which belongs to keyword.
+// node compiles the JSON subschema v. The last argument is the schema keyword under which v appears, such as "items".
 func (c *compiler) node(v *value, base *url.URL, keyword string) *node {
 	if n := c.nodes[v]; n != nil || !c.spend(10) {
 		return n

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// RuleName is the [Violation.Rule] for an ambiguous key. For example, a file has one property "a/b", but the server would read this key
-// as the property "b" inside "a".
+// RuleName is the value of [Violation.Rule] if a property name is ambiguous. For example, a configuration file has a property named
+// "a/b", but the server would read it as "b" inside "a".
 const RuleName = "name"
 
 // Type is the type of a value in its file.
@@ -32,8 +32,8 @@ type Key struct {
 	Type  Type
 	// Expires is true for a stored key with a lease or TTL.
 	Expires bool
-	// Path is the position of the value in its configuration file, such as ["db", "port"], or nil. Path is relative to the root of the
-	// file, but [Key.Name] is relative to the schema's prefix. The two can therefore differ in depth.
+	// Path is the position of the value in its configuration file, such as ["db", "port"], or nil. It starts at the top level of the
+	// file, whereas [Key.Name] starts after the schema's key prefix.
 	Path []string
 }
 
@@ -75,8 +75,8 @@ func (s *Schema) CheckAll(d Document) []Violation {
 	return slices.Compact(out)
 }
 
-// assemble builds a tree of values from the keys of d. It also returns the violations of single keys. In the tree, a key with a
-// violation has a value of the kind unknown.
+// assemble combines the keys of d into one JSON-like tree. It also checks each key on its own against the schema, and returns the
+// violations. In the tree, a placeholder (the kind "unknown") replaces each invalid value.
 func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	root = &value{kind: allKeys}
 	selectors := c.selectorsOf(d)
@@ -137,11 +137,10 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath splits the key into property names, such as ["db", "port"], following the nesting in its configuration file. The result
-// starts below the schema's prefix.
+// realPath splits k.Name into nested property names, such as ["db", "port"]. It follows the nesting in the key's configuration file
+// (k.Path).
 //
-// The file may lack the outer levels of this path. They are then taken from the argument, a path for the same key that was derived from
-// the schema.
+// The argument is the same name, split according to the schema. It supplies the leading elements that k.Path does not cover.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -169,9 +168,9 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules reports whether the server would apply other schema rules to a key than the configuration file suggests. For example,
-// the file has the single name "a/b" (path), but the server reads it as "b" inside "a" (located). The result is then true if the schema
-// has rules for "a".
+// hasOtherRules reports whether an ambiguous key name could select the wrong schema rules. For example, a configuration file has
+// {"a/b": 1}, so path is ["a/b"]. The server reads that key as {"a": {"b": 1}}, so located is ["a", "b"]. The result is true if the
+// schema has rules for "a".
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)
@@ -203,8 +202,8 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	}
 	binding, tried := k.Type == Literal || c.schema.strict && k.Type != Text, false
 	for v := range readings {
-		// The value has a type that the schema allows, but violates another rule. Do not try it again as a string. Otherwise, a number
-		// above the maximum could be accepted as text.
+		// Do not fall back to a string if the value already had an allowed type, but broke another rule. For example, with a maximum of
+		// 10, the number 11 must not pass as the string "11".
 		if binding && tried && v.jsonType() == "string" {
 			break
 		}
@@ -259,14 +258,16 @@ func (v *value) insert(path []string, leaf *value) {
 	}
 }
 
-// insertEmptyMap adds an empty map at path. It never replaces a key, because 'concord apply' writes nothing for an empty map.
+// insertEmptyMap adds an empty map to the document v, at the given path. An existing value stays unchanged. This matches 'concord
+// apply', which writes nothing for an empty map.
 func (v *value) insertEmptyMap(path []string) {
 	for i := 0; i < len(path) && v.kind == allKeys; i++ {
 		v = v.child(path[i])
 	}
 }
 
-// collectData sets the field data of each map whose values are all known. The keywords "enum" and "const" need this field.
+// collectData converts v and its nested maps to Go maps, and stores each result in value.data. It skips maps that are only partly
+// known. The JSON Schema keywords "enum" and "const" need these Go maps.
 func (v *value) collectData() {
 	if v.kind != allKeys {
 		return

@@ -29,8 +29,8 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// Report the result of the value check instead of f, the error in the key's name. The exception is a value error "expected a
-		// map". A typo in the name can cause that error, so f is more helpful.
+		// Check the value, and let the result replace f, any error in the key's name. But keep f if the value check fails with
+		// "expected a map". The real cause may then be a typo in the name.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -66,10 +66,10 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate converts a key to a JSON path that the schema allows, or to nil. The key db/port can mean ["db", "port"] or ["db/port"]. The
-// second result explains the first rejected candidate, even if a later one is allowed.
+// locate returns the JSON path that a key stands for, or nil if the schema allows no such path. For example, db/port can mean ["db",
+// "port"] or ["db/port"]. The second result is the first rejection of a path, even on success.
 //
-// The key's value does not affect the choice. Otherwise, an invalid port could pass as an unrelated property "db/port".
+// locate ignores the key's value. Otherwise, an invalid port could escape validation by taking the path ["db/port"].
 func (c *checker) locate(name string) ([]string, *failure) {
 	if name == "" {
 		return []string{}, nil
@@ -86,11 +86,11 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	return path, first
 }
 
-// locateBelow extends the property path parent with the remaining parts of a key. It tries several splits, because "a/b" can be one
-// property name or two.
+// locateBelow converts the remaining parts of a key to JSON property names, and appends them to parent. It tries several
+// interpretations, because "a/b" can be one name or two.
 //
-// The last result tells the caller to try no further splits, for example because the schema declares one of the names. Further splits
-// could hide a typo by accepting it as part of a longer name.
+// If "confirmed" is true, the result is final, for example because the schema declares one of the names. The caller must then try no
+// other interpretation, which could hide a typo.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -110,20 +110,19 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 	return nil, first, declared
 }
 
-// nameChoice is one way to split the next property name off a key. A name may contain slashes, so the key "a/b/c" can start with the
-// property "a" or "a/b". For the choice "a", path is [a] and rest is [b c].
+// nameChoice is one way to read the start of a key as a JSON property name. Names may contain slashes, so the key "a/b/c" can start
+// with the property "a" or "a/b". The first choice is nameChoice{path: [a], rest: [b c]}.
 type nameChoice struct {
 	path, rest []string
 	failure    *failure
-	// isMap is true if the schema expects a map at this path. If the path is "a", the key "a/b" then means the property "b" of this
-	// map, unless the schema declares a property named "a/b". Trying such a name without a declaration could hide an error inside the
-	// map.
+	// isMap is true if the schema expects a map at this path. For a map "a", the key "a/b" must mean the property "b" inside "a".
+	// Treating "a/b" as one property name could hide an invalid "b". That is allowed only if the schema declares the name "a/b".
 	isMap bool
 }
 
-// nextNames lists the candidates for the next property name in a key. Names can contain slashes, so if the rest of the key is "a/b",
-// the candidates are "a" and "a/b". It returns the candidates that the schema declares, longest first. If there are none, it returns
-// all candidates, shortest first.
+// nextNames lists the ways to read the next property name from a key. Names can contain slashes, so in "a/b" the next name is "a" or
+// "a/b". If the schema declares some of these names, only those are returned, longest first. Otherwise all are returned, shortest
+// first.
 func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared bool) {
 	var declared, others []nameChoice
 	for i := 1; i <= len(parts) && !c.exhausted(); i++ {
@@ -154,8 +153,8 @@ const maxEmptyLevels = 4
 
 func (c *checker) hidesEmptyMaps(v *value) bool { return c.assumeEmptyMaps && v.kind == allKeys }
 
-// mayContain reports whether the map v may have a property with this name. A property can exist although no store key for it is known,
-// in two cases. Either v is only partly known, or the property is an empty map, for which no keys are stored.
+// mayContain reports whether the map v may have a property with this name. The result can be true even if no key of the property was
+// read. For example, only some keys of v may have been read. Or the property may be an empty map, which has no keys in the store.
 func (c *checker) mayContain(v *value, name string) bool {
 	c.spend(1 + len(name)/bytesPerStep)
 	if child := v.byName[name]; child != nil {

@@ -50,8 +50,8 @@ type Violation struct {
 	Name string
 	// Rule names the violated rule. It is a JSON Schema keyword such as "maximum", or one of the constants [RuleLimit] and [RuleName].
 	Rule string
-	// Expected is the text that follows the word "expected" in a message, such as "at most 65535". It can contain a path inside
-	// a JSON value, but never the value of a key.
+	// Expected describes what the schema requires, such as "at most 65535". Messages print it after the word "expected". It can mention
+	// a path inside a JSON value, but never reveals the stored value.
 	Expected string
 }
 
@@ -73,16 +73,16 @@ func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices
 func (s *Schema) CheckDelete(name string) *Violation {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)
-	// Allow the deletion if the key is optional, if the schema forbids the key, or if the check is too expensive. In the last two
-	// cases, a refusal would make the key impossible to delete.
+	// Allow the deletion unless the key is known to be required. In particular, allow it if the schema forbids the key, or if the
+	// validation has hit its step limit. Such a key could otherwise never be deleted.
 	if len(path) == 0 || c.probe(path, &value{kind: absent}) == nil || c.exhausted() {
 		return nil
 	}
 	return &Violation{name, "required", expectedRequired}
 }
 
-// OptionalMap returns the innermost map that contains the key and that the schema allows to be absent, such as "db/tls". It returns "" if
-// there is none.
+// OptionalMap returns the nearest parent of a key that the schema allows to be absent, or "". For example, if the map "db/tls" is
+// optional, it is the result for "db/tls/cert".
 func (s *Schema) OptionalMap(name string) string {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)

@@ -25,7 +25,7 @@ func (c *compiler) referenceKeyword(n *node, v *value, base *url.URL) {
 	case "$anchor":
 		c.register(base, c.text(v), v.parent)
 	case "$dynamicAnchor", "$recursiveAnchor":
-		// Allow only one dynamic anchor per name, because a dynamic reference can then be resolved like an ordinary reference.
+		// Reject two JSON Schema dynamic anchors with the same name. With unique names, $dynamicRef can be resolved like a plain $ref.
 		name := fmt.Sprint(v.data)
 		if c.dynamicAnchors[name] && v.data != false {
 			c.fail(v, "several dynamic anchors with the same name are not supported")

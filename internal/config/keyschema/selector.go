@@ -12,8 +12,8 @@ import (
 // The functions in this file use selectors only to choose the types of keys for a strict schema. The whole document is checked
 // afterwards.
 
-// selectorsOf returns the keys in d that choose between alternatives of the schema, such as "db/kind". It groups them by parent prefix,
-// here "db/". A key qualifies if its value is plain text, and the schema restricts a property of that name with "const" or "enum".
+// selectorsOf finds the keys in d whose value selects a branch of the schema, as in "db/kind" = "postgres". These are text keys whose
+// name, here "kind", has a "const" or "enum" rule. The result groups the keys by their parent, here "db/".
 func (c *checker) selectorsOf(d Document) map[string]*value {
 	selectors := map[string]*value{}
 	if !c.schema.strict {
@@ -32,8 +32,8 @@ func (c *checker) selectorsOf(d Document) map[string]*value {
 	return selectors
 }
 
-// selector returns the keys of the current map that decide which branch of the schema applies, or nil. For example, a key "kind" can
-// choose between the branches of "oneOf".
+// selector returns the properties of t.v, the object being validated, that choose between alternatives in the JSON Schema. For example,
+// the property "kind" can decide which alternative of "oneOf" applies. The result is nil if there are no such properties.
 func (t *visit) selector() *value {
 	if len(t.selectors) == 0 || t.v.kind != someKeys || t.v.selects {
 		return nil

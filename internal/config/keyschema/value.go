@@ -28,23 +28,23 @@ type value struct {
 	// asNumber is the text of the key parsed as a number, or nil if the text is not a number.
 	asNumber *value
 	kind     kind
-	// notInteger keeps a number such as 1e3 or 1.0 from matching the type "integer". It is set if the schema is strict, because
-	// applications cannot parse such text as an integer.
+	// notInteger is true if the number must not match the schema type "integer". Strict schemas set it for spellings such as 1e3 and
+	// 1.0, which applications cannot parse as integers.
 	notInteger bool
-	// selects is true if this map is used only to choose a branch of the schema, as in "oneOf". Such a map contains only the properties
-	// that determine the branch, such as "kind"; see [checker.selectorsOf].
+	// selects is true if this value is a partial JSON object, built only to choose between schema alternatives such as those of
+	// "oneOf". The object has only the properties that decide this choice, for example "kind"; see [checker.selectorsOf].
 	selects bool
 	// declared is set once validation finds that the schema lists this value's name under "properties" or "required".
 	declared bool
-	// These flags record what the schema expects of this value. hasMapRules means that it has keywords for maps, such as "properties".
-	// describedAsMap means that it has such keywords or the type "object".
+	// hasMapRules is true if the schema of this value has keywords for maps, such as "properties". describedAsMap is true in the same
+	// case, and also if the schema has the type "object".
 	describedAsMap, hasMapRules bool
 	name                        string
 	parent                      *value
 	children                    []*value
 	byName                      map[string]*value
-	// The field "data" is the value in the format of the JSON Schema library, if the value is known. The field "cost" is the number of
-	// steps that reading the value takes; each validation has a step limit.
+	// "data" is this value as the JSON Schema library represents it, if known. "cost" is how much reading this value counts towards the
+	// work limit of a validation.
 	data any
 	cost int
 }

@@ -172,11 +172,11 @@ func sameReads(a, b []keymirror.Read) bool {
 	return maps.Equal(set(a), set(b))
 }
 
-// Fallback passes the cached configuration to use(), after an application has failed to start with the error "cause". use() must
-// validate it like a configuration from the cluster.
+// Fallback tries the cached configuration after an application has failed to start. It passes that configuration to the callback, which
+// must validate it as usual.
 //
-// Fallback returns nil if use() succeeds. If the cluster has denied access to the configuration, Fallback returns the access error.
-// Otherwise it returns "cause".
+// The result is nil if the callback succeeds. If the cluster denies access to the configuration, the result is that denial. Otherwise,
+// it is the error of the failed start (cause).
 func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
 	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
 		return cause
@@ -206,11 +206,11 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	return nil
 }
 
-// load returns the content of the cache file. It fails if the file is for other keys or another cluster, or if the application may no
-// longer read the keys.
+// load returns the content of the cache file. It fails if the file is for other keys or another cluster, or if the application has lost
+// its read permission.
 //
-// If the cluster is available, load tests the permission by repeating all cached reads. The application's own attempt is not enough,
-// because it may have failed before it read every key.
+// If the cluster is available, load tests this permission by reading all cached keys again. The application itself may have read only
+// some of them before it failed.
 func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	available := !retry.Temporary(cause)
 	c.mu.Lock()

@@ -16,7 +16,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// A file has three lines: magic and version, the hexadecimal SHA-256 of the third line, and [content] as JSON.
+// A cache file has three lines. Line 1 consists of these two constants. Line 2 is the SHA-256 hash of line 3, in hexadecimal. Line 3 is
+// a [content] struct as JSON.
 const magic, version = "concord configuration cache, format ", "1"
 
 type content struct {
@@ -56,8 +57,8 @@ func decode(data []byte) (*content, error) {
 	return c, nil
 }
 
-// locate resolves symbolic links in the path of the cache file. It returns an error if some other kind of file exists at that path. A
-// file of only zeros counts as a cache file, because a power failure can cause this content.
+// locate resolves symbolic links in the path of the cache file. It returns an error if the file exists but is not a cache file. A file
+// of only zeros is accepted, because a power failure can leave a cache file in this state.
 func locate(path string) (string, fs.FileInfo, error) {
 	target, info, err := atomicfile.Output{Path: path}.Target()
 	if err != nil || info == nil {

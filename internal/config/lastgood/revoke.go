@@ -19,8 +19,8 @@ type remote interface {
 	CredentialID() string
 }
 
-// unsavedDenial is a "permission denied" error for keys that the local configuration cache does not contain. It is handled like an
-// invalid configuration, and the cache is kept. The same error for a cached key would erase the cache.
+// unsavedDenial wraps a "permission denied" error that must not erase the local configuration cache, because the cache contains none of
+// the denied keys. The error is handled like an invalid configuration.
 type unsavedDenial struct{ error }
 
 func (e unsavedDenial) Unwrap() error { return e.error }
@@ -54,10 +54,11 @@ func (c *Cache) credential() string {
 	return ""
 }
 
-// Review erases the cache if the cluster that supplied the cached keys now rejects the credential with which they were read. Call it
-// after each read and watch, with the data read (or nil) and the error.
+// Review erases the cache if the cluster has revoked this client's access to the cached keys. Call it with the data (or nil) and the
+// error of each read and watch.
 //
-// If a different cluster denies access or has none of the keys, Review keeps the cache and returns a [kv.Unavailable] error.
+// Only the cluster and credential that filled the cache count. If another cluster denies access or returns no keys, Review keeps the
+// cache and returns a [kv.Unavailable] error.
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	if c != nil && s != nil {
 		c.mu.Lock()
@@ -110,8 +111,8 @@ func (c *Cache) scheduleRecheck() {
 	}
 }
 
-// recheckSaved detects revoked permissions for cached keys that the program no longer reads. The cache has no watch on these
-// keys that would report the revocation, so it reads them from the cluster again.
+// recheckSaved checks that the application is still allowed to read the keys in the cache file. For keys in use, a watch reports a
+// revoked permission. The other keys have no watch, so recheckSaved tries to read them from the cluster.
 func (c *Cache) recheckSaved() {
 	c.mu.Lock()
 	followed := c.followed
@@ -135,8 +136,8 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether cached keys have disappeared from the cluster. The first argument lists the reads that now return no keys.
-// The result is true if the cache (the second argument) has keys for one of these reads.
+// lacksSaved reports whether cached keys have disappeared from the cluster. It returns true if a key or prefix has data in the cache
+// ("saved"), but is now listed as having none ("empty").
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

@@ -39,13 +39,14 @@ type Result struct {
 type Loop struct {
 	Changed <-chan struct{}
 	Update  func(context.Context) Result
-	// Print reports a problem. It does not receive the same problem again until a different one has occurred or the problem was solved.
+	// Print shows a problem to the user. A problem that repeats is printed only once, until it is solved or a different problem occurs.
 	Print func(problem string)
 	// Quiet, MaxQuiet and Spread delay the next read after a change. The loop waits until no key has changed for Quiet, but at most for
 	// MaxQuiet. It then waits for a further random time of up to Spread.
 	Quiet, MaxQuiet, Spread time.Duration
-	// Settle is the trial period: how long the application must run with a new configuration. Afterwards, the loop calls Ready() and,
-	// if that succeeds, Good(). Good receives the new configuration, or nil if there is no new one.
+	// Settle is how long the application must run with a new configuration before that configuration counts as good. After this time,
+	// the loop calls Ready() to check the application. On success, it passes the configuration to Good(), or nil if the configuration
+	// has not changed.
 	Settle time.Duration
 	Ready  func(context.Context) error
 	Good   func(*keymirror.Snapshot)
@@ -65,7 +66,8 @@ type Loop struct {
 	revision, unprovenRevision      kv.Revision  // revisions of the last keys that were read, and of unproven
 	cluster                         kv.ClusterID // of these revisions
 	prefixes, keys                  []string     // what the program is reported to read
-	// overridden and unprovenOverridden are the results of [report.MarkOverridden] for the last good values and for those on trial.
+	// These fields list the keys that the application ignores because other keys take precedence; see [report.MarkOverridden]. The
+	// first is for the last good configuration. The second is for a new configuration that is not yet known to work.
 	overridden, unprovenOverridden []string
 }
 
@@ -131,14 +133,14 @@ func (l *Loop) CheckReady(ctx context.Context) (err error) {
 	return err
 }
 
-// Record processes the result of an attempt to deliver the configuration to the application, and schedules any retry. [Loop.Run] calls
-// it for its own attempts. The caller makes the first attempt, and must call Record for it.
+// Record processes the result of an attempt to give the application its configuration, and schedules a retry if needed. Call it for the
+// initial attempt, which happens outside the loop. [Loop.Run] calls it for all later attempts.
 func (l *Loop) Record(r Result) {
 	if r.Keys != nil {
 		l.noteCluster(r.Keys)
 	}
-	// l.revision is reported to the cluster as the revision that the application has accepted or rejected. Leave it unchanged if the
-	// same values were merely read again.
+	// Do not advance l.revision if this attempt has only read the same configuration again. The cluster is told that the application
+	// has accepted or rejected this revision.
 	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) {
 		denied := deniedState(r.Keys)
 		if r.Reason == "" || denied == 0 || denied != l.denied {
@@ -202,8 +204,8 @@ func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	}
 }
 
-// deniedState lets [Loop.Record] detect that a retry after "permission denied" has read the same data as before. It returns a checksum
-// of the key revisions in s, or 0 if no read was denied.
+// deniedState returns 0 unless a read in s has failed with "permission denied". In that case it returns a checksum of the revisions of
+// the readable keys. [Loop.Record] compares these checksums to see whether any key has changed between two retries.
 func deniedState(s *keymirror.Snapshot) kv.Revision {
 	reads, sum := s.Record().Reads, kv.Revision(1)
 	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {
@@ -228,8 +230,8 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// AlsoReads adds the keys in s to the list of keys that the application uses, and reports this list to the cluster. They stay in the
-// list until the application accepts its next configuration.
+// AlsoReads tells the cluster that the application also uses the keys that were read through s. These extra keys are reported until the
+// application accepts its next configuration.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.prefixes, l.keys = spansOf(l.accepted)

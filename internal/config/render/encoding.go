@@ -216,8 +216,8 @@ func (t quotedText) MarshalYAML() (any, error) {
 	return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: string(t)}, nil
 }
 
-// quoteTexts returns a copy of value in which some strings are marked as [quotedText]. Without quotes, YAML would change their meaning.
-// This affects "<<", "=", multi-line strings with leading white space, and strings with a Unicode line break such as U+2028.
+// quoteTexts returns a copy of value that is safe to encode as YAML. Strings that YAML would misread without quotes become
+// [quotedText]. These are "<<", "=", multi-line strings with leading white space, and strings with a Unicode line break such as U+2028.
 func quoteTexts(value any) any {
 	if p, ok := value.(*pair); ok && p != nil {
 		return struct {

@@ -19,8 +19,8 @@ type pair struct {
 	consulPair               `yaml:",inline"`
 }
 
-// consulPair contains the fields that a key has in consul-template, but not in Concord. They appear in the output of encoders such as
-// toJSON. A template cannot read them directly: [pair] hides them behind methods that return an error.
+// consulPair contains the metadata that Consul has for each key, but Concord lacks. The fields exist so that template functions such as
+// toJSON print them, as in consul-template. A template that reads such a field directly gets an error; see [pair].
 type consulPair struct {
 	LockIndex, Flags uint64
 	Session          string

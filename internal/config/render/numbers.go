@@ -10,7 +10,8 @@ import (
 	"text/template"
 )
 
-// numberFunctions have their operands in reverse order, for pipelines: "5 | subtract 2" is 3.
+// numberFunctions returns the arithmetic functions for templates. They take their operands in reverse order, so that the pipeline "5 |
+// subtract 2" gives 3.
 func numberFunctions() template.FuncMap {
 	return template.FuncMap{
 		"add":      operator{integers: (*big.Int).Add, floats: func(a, b float64) float64 { return a + b }}.apply,

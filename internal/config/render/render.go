@@ -79,8 +79,10 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	}, nil
 }
 
-// Render executes the template with the keys in s. The template function "timestamp" keeps its previous result until some other part of
-// the output changes. A new time alone thus never makes the application reload the output.
+// Render executes the template with the keys in s.
+//
+// The template function "timestamp" returns the time at which the rest of the output last changed. With the current time, each output
+// would differ, and the application would reload it needlessly.
 func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, error) {
 	if t.now.IsZero() {
 		t.now = time.Now()

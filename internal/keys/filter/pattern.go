@@ -85,8 +85,8 @@ func (c *compiler) pattern(pattern string) (_ *regexp.Regexp, instructions int, 
 	return re, instructions, err
 }
 
-// estimateInstructions returns an upper bound for the number of instructions in the compiled form of re. It does not expand repetitions
-// such as x{10}. In nested repetitions such as (x{10}){20}, Go's parser limits the product of the counts to 1,000.
+// estimateInstructions returns an upper bound for the number of instructions in the compiled form of re. For a repetition such as
+// x{10}, it multiplies the size of x by the count. Go's parser limits this factor to 1,000, even for nested repetitions.
 func estimateInstructions(re *syntax.Regexp) int {
 	size := 0
 	for _, sub := range re.Sub {
@@ -124,8 +124,9 @@ func classCost(pattern string) int {
 	return cost
 }
 
-// firstCharacter returns the first character of a regular expression, and its length in bytes. It decodes escapes of the form
-// \x{10FFFF}. For any other escape, it returns a backslash. Such an escape can only denote a code point below 512.
+// firstCharacter returns the first character of a regular expression, and its length in bytes. It decodes only escapes of the form
+// \x{10FFFF}, and returns a backslash for all others. This is precise enough for classCost, because other escapes denote only code
+// points below 512.
 func firstCharacter(pattern string) (r rune, size int) {
 	if rest, ok := strings.CutPrefix(pattern, `\x{`); ok {
 		digits, _, closed := strings.Cut(rest, "}")

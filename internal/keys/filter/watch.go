@@ -52,11 +52,10 @@ func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.E
 	return out, nil
 }
 
-// effect reports whether the key of ev starts matching, stops matching, or keeps matching the filter. It returns 0 if the watch should
-// omit ev.
+// effect reports whether ev makes its key start, stop or keep matching the filter. It returns 0 if the watch should omit ev.
 //
-// A transaction can change a key twice, and ev.Prev does not show the first change. So if the watch has already selected an event for
-// this key and transaction, pass it as the last argument. Otherwise pass nil.
+// "earlier" is the watch's previous event for this key in the same transaction, or nil. It is needed because ev.Prev shows only the
+// state before the transaction.
 func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
 	prev := ev.Prev
 	var before, compacted bool

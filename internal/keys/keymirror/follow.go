@@ -28,11 +28,11 @@ type Copy interface {
 	// Compare looks up k.Key in the local copy. It reports whether the key exists there, and whether it is the same as k. Comparing
 	// revisions is not enough, because another cluster can use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
-	// Apply applies a batch of events to the local copy. An error ends [Run], unless it is temporary or means that a revision is
+	// Apply applies events to the local copy of the keys. An error ends [Run], unless it is temporary or means that a revision is
 	// unavailable.
 	//
-	// The last argument is true if the events come from a full read of the keys, and not from a watch. Such events describe how the
-	// store differs from the copy. b.More and [kv.Event.Match] are then set. Run restarts a full read that fails.
+	// If "listing" is false, the events come from a watch. If it is true, Run is reading all keys, and the events are the differences
+	// from the copy. b.More and [kv.Event.Match] are then set. If this read fails, Run starts it again.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
 	// Listed is called each time [Run] has finished reading all keys. The local copy then equals the store at the revision rev.
 	Listed(rev kv.Revision) error
@@ -103,8 +103,8 @@ func (f *follower) step(ctx context.Context, list bool) error {
 // errLagging means that a member has listed the keys at an older revision than the local copy has.
 var errLagging = &kv.Error{Code: kv.Unavailable, Message: "the member that has responded lags behind the cluster"}
 
-// deletesPerBatch is the maximum number of delete events per batch. These events are generated after all keys were read again, for
-// local keys that no longer exist in the store.
+// After a full read of the store, keys that no longer exist must be deleted from the local copy. deletesPerBatch is the maximum number
+// of these deletions in one batch of events.
 const deletesPerBatch = 1000
 
 // list reads all watched keys at one revision, and updates the local copy to match them.
@@ -148,8 +148,8 @@ func (f *follower) list(ctx context.Context) error {
 	return f.copy.Listed(rev)
 }
 
-// checkListing keeps a lagging member from moving the local copy of the keys back in time. It returns errLagging if the keys were read
-// at a revision below that of the copy. It allows the lower revision if the cluster was restored or recreated.
+// checkListing returns errLagging if a member has returned keys at a revision older than the local copy. Accepting them would replace
+// newer data with older data. The older revision is accepted if the cluster was restored or recreated.
 func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	if rev >= f.revision || f.Level != kv.Eventual {
 		return nil

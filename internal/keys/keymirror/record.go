@@ -21,7 +21,8 @@ type Record struct {
 type Read struct {
 	Key    []byte
 	Prefix bool
-	// Denied is true if the caller had no permission for this read. Templates react to this: if reading "/a" is denied, they try "a".
+	// Denied is true if the caller had no permission for this read. A configuration template then tries the key again without its
+	// leading slash.
 	Denied bool
 	Keys   []kv.KeyValue
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkHistory detects that the cluster was restored from a backup. The cluster ID and the revision do not reliably show this. So it
-// reads the keys at the revision of the local copy, and returns [ErrReplaced] if they differ from that copy.
+// checkHistory returns [ErrReplaced] if it finds that the cluster was restored from a backup. It reads the keys again at f.revision,
+// and compares them with the local copy. Checking only the cluster ID and the revision could miss a restore.
 func (f *follower) checkHistory(ctx context.Context) error {
 	unseen := 0
 	for range f.copy.Keys() {

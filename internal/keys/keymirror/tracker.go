@@ -74,7 +74,10 @@ func (t *Tracker) SetChanged() {
 }
 
 // Read runs the callback with a snapshot of the latest revision. It then watches the keys that the callback has read, even if the
-// callback returns an error. But if a read from the store has failed, Read schedules a retry instead.
+// callback has failed.
+//
+// If the failure came from the store, Read starts no watches. Instead, it signals [Tracker.Changed] after a pause, so that the caller
+// tries again.
 func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	select {
 	case <-t.changed:
@@ -104,8 +107,8 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	return err
 }
 
-// follow watches the key range sp until ctx ends, and calls t.SetChanged after each change. It also calls t.SetChanged after the full
-// read that precedes a watch, because keys may have changed since [Tracker.Read].
+// follow watches the key range sp until ctx ends, and calls t.SetChanged after each change. It also calls t.SetChanged when it starts,
+// because keys may have changed between [Tracker.Read] and the start of the watch.
 func (t *Tracker) follow(ctx context.Context, sp span) {
 	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
 	r.Watch.Key, r.Watch.End = keys.Key, keys.End
@@ -170,8 +173,8 @@ func (n notifier) Listed(kv.Revision) error {
 
 // Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results.
 //
-// Snapshot hides the keys of locks and queues. Otherwise, queued jobs would be cached as configuration. Also, a single lock would make
-// an empty cluster look as if it had a configuration.
+// The results omit the keys of locks and queues. Callers would otherwise cache these keys as configuration, or fail to notice that the
+// real configuration is missing.
 type Snapshot struct {
 	source   pager.Reader
 	origin   pager.Origin

@@ -31,8 +31,8 @@ func Prefix(prefix string, level kv.ReadLevel) Request {
 	return Request{Level: level, Watch: kv.WatchRequest{Key: keys.Key, End: keys.End, Progress: progress, RequireLeader: level != kv.Eventual}}
 }
 
-// Views watches the keys that r selects, which must all start with prefix. It yields their state at the start and after each change,
-// always in the same [View] object. If [Run] fails, Views yields a nil view and the error.
+// Views yields the keys that r selects: first their current state, and then the state after each change. All these keys must start with
+// prefix. Each iteration reuses the same [View]. After a failure, Views yields nil and the error.
 func Views(ctx context.Context, s Source, prefix string, r Request) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
 		c := &viewCopy{prefix: prefix, yield: yield, view: View{Keys: map[string]kv.KeyValue{}}}

@@ -27,10 +27,10 @@ func (o *Origin) Bind(ctx context.Context) context.Context {
 	return context.WithValue(ctx, originKey{}, o)
 }
 
-// SameOrigin detects that the cluster was replaced between two reads. A network client calls it for each response. It returns false if
-// the cluster ID differs from the one recorded in the [Origin] of ctx. Without an Origin, it returns true.
+// SameOrigin reports whether a response comes from the same cluster as the earlier responses for ctx. A network client calls it for
+// each response. It returns true if ctx has no [Origin].
 //
-// A restored cluster can keep its ID. So SameOrigin also returns false if the revision of linearizable reads goes backwards.
+// The cluster ID must be unchanged. A restored cluster can keep its ID, so the revision of linearizable reads must also not decrease.
 func SameOrigin(ctx context.Context, level kv.ReadLevel, cluster kv.ClusterID, revision kv.Revision) bool {
 	o, _ := ctx.Value(originKey{}).(*Origin)
 	switch {

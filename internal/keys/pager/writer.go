@@ -11,8 +11,8 @@ import (
 // [kv.Author.Continues]. It is safe for concurrent use.
 type Writer struct {
 	store kv.KV
-	// This channel holds one value: the revision of the Writer's first write, or 0 if there was none yet. A transaction that takes out
-	// 0 puts a value back only when it has finished. Other transactions thus wait for the first write.
+	// This channel holds the revision of the Writer's first write, or 0 before that write. It also acts as a lock: the channel is empty
+	// during the first write, so other transactions must wait.
 	first chan kv.Revision
 }
 
@@ -23,8 +23,9 @@ func NewWriter(s kv.KV) *Writer {
 	return w
 }
 
-// Txn executes one of the transactions that together form a large change. To link them in the history, each one stores the revision of
-// the first write in [kv.Author.Continues]. Until that revision is known, concurrent calls run one at a time.
+// Txn executes one transaction of a large change that needs several. The history shows them as one change, because each later
+// transaction stores the first one's revision in [kv.Author.Continues]. Concurrent calls run one at a time until that revision is
+// known.
 func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	first := <-w.first
 	if first != 0 {
@@ -37,8 +38,8 @@ func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return w.store.Txn(kv.WithAuthor(ctx, author), t)
 	}
 	res, err := w.store.Txn(ctx, t)
-	// Remember the revision of the first transaction that changes a key. Later transactions name it in Author.Continues, so that the
-	// history shows them as one change. A transaction without changes has no revision of its own: res.Revision may come from another
+	// Remember the revision of the first transaction that changes a key. Later transactions put this revision in Author.Continues, so
+	// that the history groups them together. Ignore a transaction that changed nothing, because its res.Revision may belong to another
 	// client's write.
 	if err == nil && slices.ContainsFunc(res.Ops, func(op kv.OpResult) bool { return op.Kind == kv.OpPut || op.Deleted > 0 }) {
 		first = res.Revision

@@ -9,15 +9,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// overriddenSuffix marks an element of [kv.ConfigReader.Keys]: the program reads this key, but uses the value of another key instead.
-// A separate field would not work, because members of version 0.4.0 reject reports with unknown fields, and omit such fields in lists.
+// overriddenSuffix is appended to a key in [kv.ConfigReader.Keys] if the application overrides that key with another one.
+//
+// A suffix is used instead of a new field, because Concord 0.4.0 rejects or drops unknown fields.
 const overriddenSuffix = "\x00overridden"
 
-// maxOverriddenBytes limits the JSON of the overridden keys to half of the maximum size of a report.
+// maxOverriddenBytes limits the result of [MarkOverridden], encoded as JSON. It is half of the maximum size of a [kv.ConfigReader].
 const maxOverriddenBytes = 8 << 10
 
-// MarkOverridden returns the elements for [kv.ConfigReader.Keys] that declare keys as overridden. If not all keys fit into a report, it
-// selects the most recently changed ones, because a deployment waits for these.
+// MarkOverridden encodes the names of overridden keys for [kv.ConfigReader.Keys]. A key is overridden if an application reads it, but
+// uses another key's value instead.
+//
+// The result is limited to maxOverriddenBytes. Recently changed keys have priority, because a deployment waits for the application's
+// response to these changes.
 func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	newestFirst := func(a, b kv.KeyValue) int { return cmp.Compare(b.ModRevision, a.ModRevision) }
 	size := 0
@@ -33,7 +37,8 @@ func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	return marked
 }
 
-// Overridden returns the set of keys whose values at r.Revision the program has not received.
+// Overridden returns the configuration keys that had no effect on the application r at r.Revision, because it used the values of other
+// keys instead.
 func Overridden(r *kv.ConfigReader) map[string]bool {
 	keys := map[string]bool{}
 	for _, element := range r.Keys {

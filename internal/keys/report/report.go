@@ -90,8 +90,10 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	return r.registry.ReportReader(ctx, state)
 }
 
-// Close stops the Reporter, and normally removes its report from the cluster. Pass true if the application is exiting with an error. In
-// that case, a report of a rejected configuration is not removed, but stays until it expires.
+// Close stops the Reporter, and deletes the application's configuration status from the cluster.
+//
+// Pass true if the application exits with an error. If the status says "configuration rejected", it then stays visible until it
+// expires.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
 		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })

@@ -36,8 +36,8 @@ func Paced(ctx context.Context) context.Context {
 	return PacedWithReport(ctx, func(error) {})
 }
 
-// PacedWithReport is like [Paced], but also calls report() when a rate limit rejects a call. After that, it reports again only after a
-// minute without rejections.
+// PacedWithReport is like [Paced], but also calls report() when a rate limit starts to reject calls. A rejection within a minute of the
+// previous one is not reported.
 func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 	return context.WithValue(ctx, pacedKey{}, &pacing{report: report, turn: make(chan struct{}, 1)})
 }
@@ -45,9 +45,9 @@ func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 // Unpaced undoes [Paced].
 func Unpaced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, nil) }
 
-// InTurn runs a callback that sends requests. Callbacks that share a [Paced] context normally run in parallel. Once the server's rate
-// limit rejects a request, they run one at a time, so that they do not compete. Only then are rate-limited requests retried. With any
-// other context, InTurn just runs the callback.
+// InTurn runs a callback that sends requests, and keeps concurrent callbacks from competing for the server's rate limit. Callbacks with
+// the same [Paced] context run in parallel until the limit rejects a request. They then run one at a time, and retry rejected requests.
+// If ctx does not come from Paced, InTurn just runs the callback.
 func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (res R, err error) {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil {
@@ -68,8 +68,8 @@ func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (
 		if Throttled(ctx) != nil {
 			break
 		}
-		// The rate limit no longer applies, so release the semaphore p.turn and let calls run in parallel again. During an outage,
-		// sequential calls would each wait for their own timeout, one after the other.
+		// The server no longer rejects calls for their rate, so let them run in parallel again. If they kept running one at a time,
+		// their timeouts would add up during an outage.
 		<-p.turn
 	}
 	defer func() { <-p.turn }()
@@ -90,8 +90,8 @@ func WaitsForRate(ctx context.Context, err error) bool {
 	return true
 }
 
-// Throttled returns the rate limit error that a call with ctx has recently received, or nil. It is always nil unless ctx comes from
-// [Paced]. After such an error, a timeout may be due to the rate limit, and says nothing about the state of the keys.
+// Throttled returns the rate limit error that a recent call with ctx has received, or nil. Use it after a timeout, to learn whether the
+// rate limit may be the cause. The result is always nil unless ctx comes from [Paced].
 func Throttled(ctx context.Context) error {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil {

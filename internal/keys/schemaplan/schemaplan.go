@@ -1,8 +1,8 @@
 // Package schemaplan validates bulk changes, such as an undo or an import, against schemas.
 //
-// A member validates each write alone, so it rejects the deletion of a required key. But the bulk change as a whole can be valid. For
-// example, it may delete the entire optional map that requires the key. This package finds such deletions, and exempts them from the
-// member's validation.
+// A bulk change can be valid although its single writes are not. For example, a schema makes "db" optional, but requires "db/host" if
+// "db" exists. Deleting all of "db" is valid, but a member would reject the deletion of "db/host". This package exempts such deletions
+// from the member's check.
 package schemaplan
 
 import (
@@ -22,10 +22,10 @@ type Exempt map[string]bool
 // State reports whether any key k with key <= k < end exists after the planned writes.
 type State func(key, end []byte) (bool, error)
 
-// Check returns the schema violations that the writes would cause.
+// Check returns the schema violations that the writes would cause. The writes are part of a larger change, whose final state is the
+// last argument.
 //
-// Deleting a key that the schema requires is normally a violation. But the data may be valid without that key once all planned changes
-// are made. Check then adds the key to the exemptions e, and reports no violation for it.
+// Deleting a required key is allowed if the final state is valid without that key. Check adds such keys to e instead of reporting them.
 func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
 	schemas := schemasOf(s)
 	if schemas == nil {
@@ -48,8 +48,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				// A required key such as db/port may be deleted if its parent db/ is optional and is deleted completely. If the key has
-				// no optional parent, treat the schema's whole prefix as optional.
+				// A required key may be deleted only together with a whole subtree. That subtree is an optional parent, such as db/ for
+				// db/port. Without an optional parent, it is everything under the schema's prefix.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
@@ -63,10 +63,11 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether a key that the schema requires may be missing in s. For "db/port", there are three such cases.
+// doesWithout reports whether a key may be missing from s although the schema requires it. For example, "db/port" may be missing in
+// three cases:
 //
-// (1) The key has become a map: there are keys under "db/port/". (2) An enclosing map has become a plain value: the key "db" replaces
-// all keys under "db/". (3) An optional enclosing map is gone: no key has its prefix, which is the second argument.
+// (1) There are keys under "db/port/" instead. (2) The single key "db" has replaced all keys under "db/". (3) The second argument
+// declares "db/" optional, and no key has this prefix.
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)

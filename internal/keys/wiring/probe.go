@@ -9,9 +9,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Probe lets [Find] locate the member inside a wrapped store. A wrapper can hide the member's methods, but it forwards reads. So Find
-// reads a random key, and puts a Probe into the context. The member stores a reference to itself in the Probe, and returns a known
-// response. A different response shows that the wrapper changes keys or values.
+// Probe lets [Find] reach a member that is hidden behind a wrapper of its store. Find reads a random key through the wrapper, with a
+// Probe in the context. The member that receives this read registers itself in the Probe.
+//
+// The member also returns a known response. Find uses it to detect wrappers that change keys or values.
 type Probe struct {
 	key    string
 	member atomic.Pointer[Member]
@@ -19,13 +20,12 @@ type Probe struct {
 
 type probeKey struct{}
 
-// probeTimeout is the timeout for a [Probe], a special read that finds the member behind a wrapped store. The member normally
-// recognizes the probe and answers at once. But a wrapper may change the probe's key. The member then does a real read, which blocks
-// without a leader.
+// probeTimeout limits the special read that finds the member behind a wrapped store; see [Probe]. The member normally answers at once.
+// But if a wrapper rewrites the key, the member treats the probe as a normal read, which blocks while there is no leader.
 const probeTimeout = time.Second
 
-// sendProbe finds the member behind a store that may be a wrapper; see [Probe]. It returns nil if it finds none. The second result is
-// true if no wrapper has modified the probe's key or value.
+// sendProbe finds the member behind a wrapped store, by sending a special read through the wrappers; see [Probe]. It returns nil if no
+// member recognizes the read. The second result is true if the key and value in the response were not modified by a wrapper.
 func sendProbe(store kv.Store) (_ *Member, unchanged bool) {
 	p := &Probe{key: "concord-probe-" + rand.Text()}
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), probeKey{}, p), probeTimeout)
@@ -43,10 +43,10 @@ func ProbeOf(ctx context.Context) *Probe {
 	return p
 }
 
-// Respond answers the read with which [Find] searches for the member behind a wrapped store. It saves m as that member, and returns a
-// fake result with p.key as key and value.
+// Respond lets the member m answer a probe. A probe is a read of the special key p.key, with which [Find] discovers the member behind a
+// wrapped store. Respond records m, and returns p.key as both key and value.
 //
-// It returns false if the key is not p.key, for example because a wrapper has changed it. The member must then do a normal read.
+// It returns false for any other key, for example one that a wrapper has rewritten. The member must then do a normal read.
 func (p *Probe) Respond(m Member, key []byte) (_ kv.RangeResult, ok bool) {
 	p.member.Store(&m)
 	echo := kv.KeyValue{Key: []byte(p.key), Value: []byte(p.key), Version: 1}

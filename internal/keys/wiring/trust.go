@@ -13,7 +13,8 @@ type Trust interface {
 	// Issuers and IssuerRules read local memory.
 	Issuers() []trust.Issuer
 	IssuerRules() []*trust.Rule
-	// ReadTrust is a linearizable read. The caller must not modify the rules.
+	// ReadTrust returns the trusted JWT issuers and their login rules. The read is linearizable. The caller must not modify the
+	// returned rules.
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
 	// CountLogins maps the name of each rule to the number of current logins that have matched it.
 	CountLogins() map[string]int

@@ -47,14 +47,14 @@ type Handle struct {
 	source Source
 }
 
-// NewHandle returns a Handle for embedding in the given store. That store must be a pointer. It must not rewrite the keys and values
-// that it passes to its cluster member.
+// NewHandle returns a Handle through which [Find] reaches the cluster member "source". The store "owner" must embed the Handle, and
+// must be a pointer. It must pass keys and values to the member unchanged.
 func NewHandle(owner kv.Store, source Source) Handle { return Handle{owner: owner, source: source} }
 
 func (h Handle) wiringHandle() Handle { return h }
 
-// offeredBy returns the member that the store exposes through a [Handle], or nil. It ignores a Handle that a wrapper has inherited by
-// embedding another store. Such a wrapper may rewrite the keys of requests.
+// offeredBy returns the member behind the store, or nil if the store has no [Handle] of its own. For a wrapper that only embeds another
+// store, the result is nil, because the wrapper may rewrite the keys of requests.
 func offeredBy(store kv.Store) *Member {
 	holder, ok := store.(interface{ wiringHandle() Handle })
 	if !ok {
@@ -67,8 +67,8 @@ func offeredBy(store kv.Store) *Member {
 	return new(h.source.Wiring())
 }
 
-// memberBehind returns the member that serves the given store, directly or through wrappers, or nil. The second result is true if no
-// wrapper modifies keys or values.
+// memberBehind finds the member behind a store, which may be wrapped by other stores. It returns nil if there is no member. The second
+// result is true if no wrapper modifies keys or values.
 func memberBehind(store kv.Store) (_ *Member, unchanged bool) {
 	if store == nil {
 		return nil, false
@@ -79,9 +79,10 @@ func memberBehind(store kv.Store) (_ *Member, unchanged bool) {
 	return sendProbe(store)
 }
 
-// Find returns the optional capabilities of a store, which is a cluster member or a wrapper around one. It omits capabilities that
-// would not work through the wrapper, for example because the wrapper changes keys. To find the member behind a wrapper, it may read
-// one key; see [Probe].
+// Find returns the optional capabilities of a store. The store is a cluster member, or a wrapper around a member.
+//
+// For a wrapper, Find omits capabilities that would not work. For example, it omits quotas if the wrapper adds a prefix to all keys.
+// Find may read one key to identify the wrapped member; see [Probe].
 func Find(store kv.Store, cluster kv.Cluster) Member {
 	declared := kv.CapabilitiesOf(store, cluster)
 	all, unchanged := memberBehind(store)
@@ -112,7 +113,7 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 
 // hiddenFields returns the names of the capabilities that are set in the first argument, but nil in the second.
 func hiddenFields(all, available kv.Capabilities) (names []string) {
-	// Do not list these fields, because their absence makes no visible difference to clients.
+	// Never report these three capabilities as hidden. Clients notice no difference if they are missing.
 	all.Owner = nil
 	all.CallbackWatcher = nil
 	all.KeepAliveMany = nil

@@ -13,9 +13,9 @@ import (
 // name.
 const Prefix = kv.ReservedPrefix + "apply/"
 
-// Scopes returns the prefixes under which to search for the configuration that owns a key. 'concord apply' stores its ownership lists
-// under [Prefix]. For "a/b/c", the result is Prefix, Prefix+"a/" and Prefix+"a/b/". The longer prefixes are fallbacks for callers that
-// may not read all lists.
+// Scopes returns the prefixes under which 'concord apply' may have recorded that it manages the given key. For "a/b/c", these are
+// [Prefix], Prefix+"a/" and Prefix+"a/b/". The first covers all records. The narrower ones are for callers that lack the permission to
+// read the first.
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
 	for i := range len(key) {
@@ -26,8 +26,8 @@ func Scopes(key string) []string {
 	return scopes
 }
 
-// Version contains the create revision and the modification revision of a key. 'concord apply' stores a list with the Version of each
-// key that it owns. There, 0 means that the key was written at the same revision as the list.
+// Version contains the CreateRevision and ModRevision of a key. 'concord apply' stores a list with the Version of each key that it
+// manages. In the stored list, 0 stands for the revision at which the list itself was written.
 type Version struct {
 	Created kv.Revision `json:"created,omitempty"`
 	Changed kv.Revision `json:"changed,omitempty"`
@@ -45,11 +45,12 @@ func VersionOf(k *kv.KeyValue) Version {
 type Entry struct {
 	Key []byte `json:"key"` // in base64, because keys can contain all bytes
 	Version
-	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in bytes. It may be nil.
+	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in bytes. It is nil if the length is
+	// unknown.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
-	// Released is for a key that two configurations share. It is true if the key was removed from this configuration, but stays in the
-	// store for the other one. The other configuration may delete the key later. It then uses the revisions in this entry to verify
-	// that no client has changed the key.
+	// Released is true if this configuration has dropped the key, but another configuration still contains it. The entry is kept in
+	// case the other configuration deletes the key later. The entry's revisions then show whether a client has changed the key in the
+	// meantime.
 	Released bool `json:"released,omitempty"`
 }
 
@@ -58,8 +59,8 @@ type record struct {
 	Keys []Entry `json:"keys"`
 }
 
-// Decode returns the entries of the list of owned keys that is stored in k. It replaces each revision 0 by the revision at which k was
-// written.
+// Decode parses k.Value, which lists the keys that 'concord apply' manages for one configuration. A stored revision of 0 stands for
+// k.ModRevision, and is returned as that revision.
 func Decode(k *kv.KeyValue) ([]Entry, error) {
 	var stored record
 	if err := json.Unmarshal(k.Value, &stored); err != nil {

@@ -30,9 +30,9 @@ const (
 	IfBeforeClaim
 )
 
-// Routine decides whether a key change is one that applications make automatically, such as taking a lock. The result is [Always],
-// [Never], or a condition that the caller must still check. The arguments are the key's old and new state, and the author of the
-// change.
+// Routine decides whether a key change counts as automatic activity of an application, such as taking a lock. [Always] means yes, and
+// [Never] means no. Any other result, such as [IfSameValue], is a condition that the caller must check. The arguments are the old key,
+// the new key and the author.
 func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	switch class := OfChange(before, after); {
 	case class == "" || a.Message != "":
@@ -49,9 +49,10 @@ func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	return Always
 }
 
-// routineOfService decides whether a change in the service registry is routine activity; see [Routine]. Health updates and saved copies
-// of failed instances always are. Any other key needs a lease to qualify. Keys without a lease are usually written by a person, for
-// example to disable a service instance.
+// routineOfService implements [Routine] for the service registry: it decides whether a key change was made automatically.
+//
+// Changes of health states and of records about failed instances always count as automatic. Changes of other keys never do if the key
+// has no lease. A person usually writes such keys, for example to disable an instance.
 func routineOfService(before, after *kv.KeyValue) Condition {
 	switch kind, _ := servicekey.Parse(string(cmp.Or(after, before).Key)); {
 	case kind == servicekey.Health || kind == servicekey.Retained || kind == servicekey.Crash:
@@ -64,10 +65,8 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 	return Always
 }
 
-// routineOfQueue implements [Routine] for the keys of work queues. Changes by workers are routine, and manual changes are not.
-//
-// Two rules identify a worker. When it changes a job, it also changes its claim (its lock on the job). And it never changes a dead
-// letter.
+// routineOfQueue implements [Routine] for work queues: it tells automatic changes by workers from manual changes. A worker changes a
+// job only together with its claim, the key that locks the job. A change to a permanently failed job (dead letter) is always manual.
 func routineOfQueue(before, after *kv.KeyValue) Condition {
 	switch dir, name := path.Split(string(before.Key)); {
 	case strings.HasSuffix(dir, queuekey.Jobs) && after == nil:

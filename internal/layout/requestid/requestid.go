@@ -14,11 +14,10 @@ var ErrReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different reques
 
 const mark = 0x7ffe << 48
 
-// Fingerprint hashes the content of a request, for use as [kv.RequestID.Seq]. It is meant for client IDs that are used for only one
-// request.
+// Fingerprint hashes the content of a request. Use the hash as [kv.RequestID.Seq] if each request has its own client ID.
 //
-// A retry has the same hash, but a different request with the same client ID does not. At feature level 4 or higher, the store rejects
-// the different request with [ErrReused].
+// The store can then tell a retry from a different request that reuses the ID. At feature level 4 or higher, such a reuse fails with
+// [ErrReused].
 func Fingerprint(content []byte) uint64 {
 	sum := sha256.Sum256(content)
 	return mark | binary.BigEndian.Uint64(sum[:])>>16

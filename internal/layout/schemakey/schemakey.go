@@ -17,7 +17,8 @@ import (
 // the [Mode], followed by the document.
 const Prefix = kv.ReservedPrefix + "schemas/"
 
-// AuditNote is appended to the audit record of a schema change if the history of key changes also contains that change.
+// AuditNote is a suffix for the audit record of a schema change. It tells the reader that the change can also be found in the key
+// history.
 const AuditNote = "(see the history)"
 
 // Is reports whether key has the Prefix.
@@ -57,9 +58,10 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits checks the extra rules for a prefix with a strict schema. Configuration keys must have no lease or TTL. The number and
-// the total size of the keys are limited, because each write scans the whole prefix. For that reason, the keys of locks and jobs count
-// too.
+// CheckLimits checks the keys under a prefix that has a strict schema. Configuration keys must have no lease or TTL.
+//
+// Each write scans all keys under such a prefix, including the keys of locks and jobs. So the number and the total size of all these
+// keys are limited.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {

@@ -10,8 +10,8 @@ import (
 
 // HealthValue is the health state of a service instance, stored as JSON in a [Health] key.
 //
-// While an instance is disabled, this key has the state "down" and no lease. This is for clients of Concord's first release, which
-// ignore the [Maintenance] key. The real result of the health check is then in CheckState and CheckReason.
+// A disabled instance is stored as "down", without a lease. Clients of Concord's first release need this, because they do not know
+// about disabling. CheckState and CheckReason then hold the real result of the health check.
 type HealthValue struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"`
@@ -80,7 +80,7 @@ func (m MaintenanceValue) Explanation() string {
 	return "disabled: " + m.Reason
 }
 
-// Registers reports whether one of the operations writes the key of an instance. Nested transactions do not count.
+// Registers reports whether one of the operations registers a service instance. It ignores nested transactions.
 func Registers(ops []kv.Op) bool {
 	for i := range ops {
 		if _, ok := registeredBy(&ops[i]); ok {
@@ -98,9 +98,9 @@ func registeredBy(op *kv.Op) (_ Ref, ok bool) {
 	return ref, kind == Instance
 }
 
-// KeepDisabled makes sure that a disabled service instance stays disabled when it registers again. It returns a copy of ops that also
-// sets the health of such instances to "down"; see [HealthValue.During]. The given operations keep their positions. The callback reads
-// the current value of a key.
+// KeepDisabled keeps a disabled service instance disabled when ops registers it again. It returns a copy of ops that also sets the
+// instance's health to "down"; see [HealthValue.During]. Any new operations are appended at the end. The callback must return the
+// current value of a key.
 func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool)) []kv.Op {
 	out := slices.Clone(ops)
 	for i := range ops {
@@ -126,12 +126,13 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 	return out
 }
 
-// maxProtective limits the size in bytes of the values that the store still accepts when it is out of space; see [ProtectivePuts]. It
-// is enough for a service instance of 8 KiB, plus the reason and output of its crash.
+// maxProtective is the maximum size in bytes of a service registry value that may be written while the store is full; see
+// [ProtectivePuts]. It is enough for a crash record: the instance's registration (8 KiB), the crash reason and the program's output.
 const maxProtective = 16 << 10
 
-// ProtectivePuts returns the puts in t if all of them only record the state of service instances, and otherwise nil. A store that
-// is out of space still accepts such puts, because clients would otherwise keep sending requests to failed instances.
+// ProtectivePuts returns the puts of t if they must succeed even when the store is out of space, and otherwise nil. This applies if all
+// puts only record the state of service instances, such as their health. Without these updates, clients would keep using failed
+// instances.
 func ProtectivePuts(t *kv.Txn) []kv.Op {
 	puts := appendPuts(nil, t)
 	for _, put := range puts {

@@ -36,8 +36,9 @@ const (
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
-	// Clients of Concord's first release must ignore these keys, so the suffixes end with "/health". Such a client takes
-	// ID/crash/health for the health of a service instance named "ID/crash". No such instance exists, so the key has no effect.
+	// These key suffixes end with "/health" for compatibility with clients of Concord's first release. Such a client reads
+	// "web1/crash/health" as the health of a service instance "web1/crash". That instance does not exist, so the client ignores the
+	// key.
 	maintenanceSuffix = "/maintenance" + healthSuffix
 	crashSuffix       = "/crash" + healthSuffix
 	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.

@@ -61,8 +61,8 @@ func Identity(name string) (identity string) {
 	return identity
 }
 
-// Selects reports whether text identifies the externally authenticated caller with the given name. text must equal the whole name, its
-// [Account], its [Identity] or its email address.
+// Selects reports whether a search text matches the [Name] of a caller that has logged in with a JWT. The text must equal the whole
+// name, Account(name), Identity(name), or the email address in the name.
 func Selects(text, name string) bool {
 	identity, email, _ := strings.Cut(Account(name), " ")
 	return Identity(name) != "" &&

@@ -57,7 +57,7 @@ func WithToken(ctx context.Context, secret string) context.Context {
 
 // Caller identifies the client of the request in ctx. It returns nil for a request from the application that embeds this member.
 //
-// Caller looks up the request's access token even while authentication is off. Another member may already have enabled authentication.
+// The access token is looked up even if authentication seems to be off, because this member's state may be outdated.
 func (a *Access) Caller(ctx context.Context) *kv.Caller {
 	c := kv.CallerOf(ctx)
 	switch {

@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Offboard implements [wiring.Access]. It lists the credentials that must be revoked or deleted, revokes or deletes them, and then
-// repeats both steps. The repetition is necessary because the owner can use a credential to create new ones as long as it is valid.
+// Offboard ends the access of a user, token or machine by revoking its credentials; see [wiring.Access]. A credential can be used to
+// create new ones while Offboard runs. Offboard therefore searches again after each round of revocations.
 func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiring.OffboardingStep, _ error) {
 	const maxRounds, parallel = 10, 64
 	if time.Until(r.KeepBefore) > time.Minute { // clocks differ
@@ -79,8 +79,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
-	// A credential counts as old, and is kept, if the audit log shows no recent change to it. Fail if the log has a gap, because an
-	// attacker may have erased the record of such a change.
+	// The request keeps credentials that are unchanged since r.KeepBefore. Only a complete audit log can prove this, so fail if the log
+	// has a gap. An attacker may have erased the record of a change.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),
@@ -90,7 +90,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 	if endedRoot >= 0 && !r.DryRun && !o.Caller.IsRoot() {
 		return nil, fmt.Errorf("only root can end %q, which has the role root: %w", steps[endedRoot].Credential, kv.ErrPermissionDenied)
 	}
-	// Do not keep the rule for the sake of the caller, because everyone else who matches it would also keep their access.
+	// Fail if the request would delete the login rule that the caller itself uses. Silently keeping that rule would be unsafe, because
+	// all its other users would keep their access too.
 	ownRule := slices.IndexFunc(steps, func(s auth.Step) bool { return s.EndsCaller })
 	if ownRule >= 0 && !r.DryRun {
 		return nil, kv.Errorf(kv.FailedPrecondition, "the lockout is incomplete: it must delete %q, which your login uses; %s; "+

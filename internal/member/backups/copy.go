@@ -12,13 +12,15 @@ import (
 // A copy of a cluster has the cluster ID and the backup settings of the original. It would add its own changes to the backups of the
 // original, and delete those that have expired. Its schedule is therefore paused, as after a restore.
 
-// copyMarker is a prefix for the field Marker of a stored schedule, and means that the schedule is paused. The prefix is necessary
-// because no command of the Raft log can set the field Paused. A confirmation replaces the whole Marker, and so ends the pause.
+// copyMarker marks the backup schedule of a cloned cluster as paused. It is stored as a prefix of the schedule's Marker field, because
+// no Raft command can set the Paused field. When an operator confirms the schedule, Marker is overwritten, which ends the pause.
 const copyMarker = "copy."
 
-// schedule returns the backup schedule in the local state. It is paused in a copy of a cluster, even before PauseCopy has stored this.
+// schedule returns the backup schedule from this member's state. If this cluster runs on a copy of another cluster's data, the result
+// is marked as paused. This applies even before [Host.PauseCopy] has stored the pause.
 func (h *Host) schedule() kv.StoredBackupSchedule {
-	// Call IsNewCopy first. It becomes false after the pause is stored, so the opposite order could miss both.
+	// Call IsNewCopy before reading the schedule. Another goroutine may pause the schedule, after which IsNewCopy becomes false. In the
+	// opposite order, this code could see an unpaused schedule and then false, and allow backups in a cloned cluster.
 	isNewCopy := h.IsNewCopy()
 	s := h.Machine.BackupSchedule()
 	marker, isMarked := strings.CutPrefix(s.Marker, copyMarker)
@@ -27,8 +29,10 @@ func (h *Host) schedule() kv.StoredBackupSchedule {
 	return s
 }
 
-// PauseCopy stores a paused backup schedule if this cluster is a new copy. If the cluster has no stored schedule, the paused one has
-// the backup settings of this member. In a new copy, PauseCopy waits for the call of [Host.SetScheduler].
+// PauseCopy pauses scheduled backups if this cluster was just cloned from another one. The clone would otherwise modify the original's
+// backups. If the cluster has no stored schedule, PauseCopy stores a paused one with this member's settings.
+//
+// In a new clone, it blocks until [Host.SetScheduler] has been called.
 func (h *Host) PauseCopy(ctx context.Context) error {
 	if !h.IsNewCopy() {
 		return nil
@@ -40,7 +44,8 @@ func (h *Host) PauseCopy(ctx context.Context) error {
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	// Without the barrier, a member with an old state could pause a schedule that an operator has already confirmed.
+	// Catch up with the leader before reading the backup schedule. With outdated data, this member could pause a schedule that an
+	// operator has already resumed.
 	if err := h.Barrier(ctx, kv.Strong); err != nil {
 		return err
 	}
@@ -74,8 +79,9 @@ func storesPause(s kv.StoredBackupSchedule) bool {
 	return s.Paused || strings.HasPrefix(s.Marker, copyMarker)
 }
 
-// checkRemoval returns an error if the removal of the stored schedule would make a copy of a cluster resume its backups. Without a
-// stored schedule, the member would use its own backup settings, which can name the destination of the original cluster.
+// checkRemoval returns an error if it is unsafe to remove the stored backup schedule. In a cloned cluster, that schedule keeps the
+// backups paused. Without it, the member would use its local backup settings, and could write to the original cluster's backup
+// destination.
 func (h *Host) checkRemoval() error {
 	isPausedCopy := strings.HasPrefix(h.Machine.BackupSchedule().Marker, copyMarker)
 	own := h.Report().Own

@@ -36,7 +36,7 @@ func (h *Host) write(ctx context.Context, w io.Writer) error {
 	if err := h.DataBarrier(ctx, kv.Strong); err != nil {
 		return err
 	}
-	// Read from the snapshot store directly, because Host.SendTo can abort the transfer if the disk is full.
+	// Read the snapshot file through h.Snapshots. The alternative, Host.SendTo, could abort the backup when the disk is full.
 	source := struct {
 		*replica.Replica
 		*snapshot.Store

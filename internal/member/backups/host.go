@@ -35,7 +35,8 @@ type Host struct {
 	Barrier, DataBarrier func(context.Context, kv.ReadLevel) error
 	Overview             func(context.Context) (kv.Overview, error)
 	Propose              func(ctx context.Context, encode func([]byte) []byte) error
-	// IsNewCopy reports whether this cluster runs on a copy of another cluster's data, and still lists the addresses of that cluster.
+	// IsNewCopy reports whether this cluster was just cloned from another cluster's data. The sign is that most voters in the member
+	// list still have the addresses of the original cluster.
 	IsNewCopy func() bool
 	// MapError converts an error of the replica to one of package kv.
 	MapError func(error) error

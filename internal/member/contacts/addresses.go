@@ -139,7 +139,7 @@ func (a *Addresses) Announced(id kv.MemberID) []string {
 }
 
 // Listed returns the peer addresses from a member list that another member has sent. It returns nil unless that list is newer than the
-// local state. Pass the applied index of the local state. The caller must not change the result.
+// given applied index. The caller must not change the result.
 func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -173,9 +173,9 @@ func (a *Addresses) learn(own, other *Card) {
 			changed = changed || !slices.Equal(next.Addrs, old.Addrs)
 		}
 	}
-	// The peer may have a wrong address for this member, if this member's data directory was copied or rolled back. Peers keep the
-	// address with the highest version, which is the pair (Start, Change). So give the correct address a higher version than the wrong
-	// one.
+	// If the peer has a wrong address for this member, announce the correct address with a higher version number. Peers keep the
+	// address with the highest version, the pair (Start, Change). A wrong address can occur after this member's data directory was
+	// copied or rolled back.
 	known := other.Announced[own.Member]
 	isWrong := len(known.Addrs) > 0 && !slices.Equal(known.Addrs, a.own.Addrs)
 	if isWrong && !a.own.newerThan(known) {
@@ -192,9 +192,9 @@ func (a *Addresses) learn(own, other *Card) {
 	}
 }
 
-// followMachine updates the addresses of this member after the IP address of the machine has changed. It replaces a configured
-// address only if the machine had that IP address at the start and no longer has it, or if the address is in [Network.Provisional].
-// Host names, and the addresses of a NAT or a load balancer, are therefore never replaced.
+// followMachine updates this member's addresses after the machine's IP address has changed. It replaces only two kinds: IP addresses
+// that the machine had at startup and has lost, and temporary loopback addresses ([Network.Provisional]). Host names, and addresses of
+// a NAT or load balancer, stay unchanged.
 func (a *Addresses) followMachine(members []kv.Member) {
 	if a.network == nil {
 		return

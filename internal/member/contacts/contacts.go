@@ -1,8 +1,8 @@
-// Package contacts lets members exchange descriptions of themselves ([Card]) outside of Raft. Members thus learn new addresses even
-// without a leader. They also notice if a disaster recovery has split the cluster in two. In this package, a "history" is one part of
-// such a split cluster.
+// Package contacts lets members exchange status messages ([Card]) outside of Raft. Members thus learn new addresses even without a
+// leader. They also notice if a disaster recovery has split the cluster into independent parts. This package calls each part a
+// "history".
 //
-// Nothing is sent if all members are connected and the cluster was never recovered.
+// Messages are sent only if a member is disconnected, or after a disaster recovery.
 package contacts
 
 import (
@@ -40,8 +40,8 @@ type Card struct {
 	Announced map[kv.MemberID]Announcement `json:"announced,omitempty"`
 
 	Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
-	// Others lists former members that run separately from this cluster since a disaster recovery. The sender lists only those that it
-	// has reached itself.
+	// Others lists former members that a disaster recovery has excluded from this cluster, but that are still running. The sender of
+	// this message includes only members that it has contacted directly.
 	Others []memberfile.Other `json:"others,omitempty"`
 	// Leader is true if the member has a leader.
 	Leader bool `json:"leader,omitempty"`
@@ -50,7 +50,7 @@ type Card struct {
 	Decided time.Duration `json:"decided,omitempty"`
 }
 
-// Host gives an [Exchange] access to its member. All fields are required.
+// Host contains the data and functions of the local member that an [Exchange] needs. All fields are required.
 type Host struct {
 	Cluster   kv.ClusterID
 	Member    kv.MemberID
@@ -250,8 +250,8 @@ func (e *Exchange) receive(other *Card) (otherHistory bool) {
 		h.Copied(other.Name, other.Address.Addrs)
 		return false
 	}
-	// Ignore the announced address if the member is still connected at a different address, because the announcement may come
-	// from a process that runs on a copy of that member's data.
+	// The sender may be a second process that runs on a copy of a member's data. So ignore the sender's address while that member is
+	// still connected at a different address.
 	for _, p := range h.Transport.Peers() {
 		if kv.MemberID(p.ID) == other.Member && p.Connected && !slices.Contains(other.Address.Addrs, p.Addr) {
 			other.Address = Announcement{}

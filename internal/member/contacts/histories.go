@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// otherExpiry applies after a disaster recovery has split the cluster in two; see [Histories]. A member of the other cluster is no
-	// longer reported once it has been silent for this long. There is no such expiry while the local member rejects writes because of
-	// the split.
+	// otherExpiry is how long a member of a conflicting cluster is remembered after its last response. Such a cluster results from a
+	// disaster recovery; see [Histories]. A member that forces this cluster to reject writes does not expire.
 	otherExpiry = 10 * time.Minute
 	maxOthers   = 64
 
 	// neighbourRounds is how long the status message ([Card]) of another member of this cluster is kept. The unit is
 	// [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
-	// decisionRounds * [HistoriesConfig.Interval] is how long a member announces [Card.Decided]. That field says that the cluster was
-	// split, and that an operator has chosen to keep this member's part.
+	// decisionRounds applies after a cluster has split in two, and an operator has chosen which part to keep. It is how long a member
+	// announces that choice ([Card.Decided]). The unit is [HistoriesConfig.Interval].
 	decisionRounds = 12 * slowRounds
-	// silentRounds applies after a disaster recovery has split a cluster in two; see [Histories]. A member of the other cluster counts
-	// as gone after this many failed requests in a row. One is not enough, because a running member can also miss a request.
+	// silentRounds is the number of consecutive failed requests after which a member of a conflicting cluster counts as gone. Such a
+	// cluster can remain after a disaster recovery; see [Histories]. The number is above 1 because a running member can also miss a
+	// request.
 	silentRounds = 4
 )
 
@@ -53,13 +53,13 @@ type HistoriesConfig struct {
 // see [Histories].
 type Conflict struct {
 	Found string
-	// Reject is true if this member must reject writes. This happens if its cluster comes from a disaster recovery, and another part of
-	// the original cluster has also had a leader.
+	// Reject is true if this member must reject writes. Two conditions must hold: a disaster recovery has created this member's
+	// cluster, and the members that the recovery left out have had their own leader.
 	Reject bool
 	// BothRecovered is true if this cluster and a conflicting one were created by separate disaster recoveries.
 	BothRecovered bool
-	// KeepIgnored is true if the option to keep this member's data ([HistoriesConfig.Keep]) is set, but has no effect. The option
-	// counts only if the operator sets it after the conflict between the clusters was detected.
+	// KeepIgnored is true if [HistoriesConfig.Keep] is set, but has no effect. That option resolves a conflict between two clusters in
+	// favor of this member's data. It works only if the operator sets it after the conflict was detected.
 	KeepIgnored bool
 }
 
@@ -88,9 +88,10 @@ type other struct {
 	memberfile.Other
 	last time.Time // the time of its last card, or the start of this process
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
-	// abandoned is true if an operator has given up the other cluster, to which this peer belongs. The operator has chosen to keep the
-	// local data, or has discarded a member's data in the other cluster. The peer is then forgotten once it stops responding. If the
-	// peer reports a leader again, abandoned is reset.
+	// abandoned is true if this peer belongs to a conflicting cluster that an operator has given up. Keeping the local data counts as
+	// such a decision, and so does discarding data in that cluster.
+	//
+	// An abandoned peer is forgotten once it stops responding. The flag is cleared if the peer reports a leader again.
 	abandoned bool
 	missed    int // rounds since its last card
 }
@@ -153,8 +154,8 @@ func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// The sender does not know of the last disaster recovery. Accept it only if it is a current member that lags behind. The member on
-	// which the recovery ran must know of it. So a sender with that member's ID is an old process, and is excluded.
+	// The sender does not know of the last disaster recovery. Accept it only if it is in the member list, and so merely lags behind.
+	// The member that ran the recovery cannot lag like this, so a sender with its ID must be an old process.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
@@ -258,10 +259,10 @@ func (h *Histories) Rejoins(addrs []string) {
 	h.update()
 }
 
-// forget removes the members with the given addresses from h.others, the known members of conflicting clusters.
+// forget removes the members with the given addresses from h.others, the list of members of conflicting clusters.
 //
-// If it removes any, the conflict between the clusters counts as decided. From then on, members that stop responding are removed from
-// h.others too. Otherwise a destroyed machine would keep the conflict open.
+// After such a removal, the remaining members are also removed once they stop responding. Otherwise, a destroyed machine would stay in
+// the list, and the conflict would never end.
 func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
@@ -270,8 +271,10 @@ func (h *Histories) forget(addrs []string) {
 	}
 }
 
-// abandon is called after an operator has chosen this cluster over its duplicates. The argument is the time of that decision. Members
-// of the duplicates will be forgotten once they stop responding, unless they have reported a leader after the decision.
+// abandon records that, at the given time, an operator has chosen to keep this cluster and to give up its duplicates. A member of a
+// duplicate cluster is then forgotten once it stops responding.
+//
+// A duplicate that has had a leader after that time is still in use, and is not given up.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
 		o.abandoned = o.abandoned || !o.led.After(decided)
@@ -321,8 +324,9 @@ func (h *Histories) targets() (addrs []string) {
 	return addrs
 }
 
-// endRound runs after this member has exchanged a [Card] with the other processes. The parameter began is the time at which the exchange
-// started. endRound deletes outdated cards, and forgets the members of conflicting clusters that have been silent for too long.
+// endRound cleans up after this member has exchanged status messages ([Card]) with the other processes. The argument is the start time
+// of that exchange. endRound deletes outdated messages. It also forgets a member of a conflicting cluster if that member has been
+// silent for too long.
 func (h *Histories) endRound(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -342,11 +346,12 @@ func (h *Histories) endRound(began time.Time) {
 	h.update()
 }
 
-// stopsWrites reports whether this member must reject writes because of o, a member of a conflicting cluster; see [Conflict.Reject].
+// stopsWrites reports whether this member must reject writes because of a split brain. o is a former member that a disaster recovery
+// has separated from this cluster; see [Conflict.Reject].
 func stopsWrites(o memberfile.Other) bool { return o.Older && o.HadLeader }
 
-// update recomputes the result of [Histories.Conflict]. It also saves the known disaster recoveries and the members of conflicting
-// clusters, if they have changed. mu must be held.
+// update recomputes whether another cluster conflicts with this one; see [Histories.Conflict]. It also saves h.recoveries and the list
+// of conflicting members to disk, if they have changed. mu must be held.
 func (h *Histories) update() {
 	var next *Conflict
 	if all := h.allOthers(); len(all) > 0 {
@@ -358,8 +363,8 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// To resolve a conflict between two clusters, an operator restarts the member with the option Rejoin or Keep. An option that is
-	// already set now may just be a forgotten setting. So it must not resolve the conflict at the next start.
+	// The options Rejoin and Keep decide which data survives a conflict between two clusters. An option counts only if the operator
+	// sets it after the conflict was detected. An option that is already set may just be left over from an earlier start.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

@@ -144,9 +144,10 @@ func (d *Doctor) found(examination string) []kv.Finding {
 	return d.current[examination]
 }
 
-// AddReport adds the findings about ports and certificates to the status report r. If r reports a slow disk while the process
-// lacks CPU time, AddReport reports the lack of CPU time instead, because the measured disk latency then includes waiting for
-// the CPU.
+// AddReport adds the detected problems with ports and certificates to the status report r.
+//
+// A lack of CPU time makes the disk look slow. So if the process lacks CPU time, AddReport replaces a disk latency warning in r by a
+// CPU warning.
 func (d *Doctor) AddReport(r *kv.MemberReport) {
 	r.Findings = slices.Clone(d.found("ports"))
 	for _, f := range d.found("own") {
@@ -208,8 +209,8 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	}
 }
 
-// lingering wraps a diagnostic check, so that connection problems are still reported for [wiring.Linger] after their last detection.
-// This is needed because packet loss shows up in only some measurements. In a repeated report, [kv.Finding.Ended] is the time of the
+// lingering wraps a diagnostic check, so that a connection problem stays in its results for the time [wiring.Linger]. This is needed
+// because only some measurements reveal packet loss. For a problem that is no longer detected, [kv.Finding.Ended] is the time of its
 // last detection.
 func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
 	type measurement struct {

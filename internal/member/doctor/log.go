@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// By default, a [Record] stores only the log messages that are warnings or errors. These lists contain the exceptions, as message
-// prefixes.
+// These lists help to decide which log messages a [Record] stores. A message that matches neither list is stored only if it is a
+// warning or an error.
 var (
 	// recorded contains the prefixes of the log messages that a [Record] stores although they are neither warnings nor errors.
 	recorded = []string{"member starts", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed"}

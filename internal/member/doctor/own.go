@@ -134,18 +134,19 @@ func (e *ownExamination) checkState(clusterTime kv.Time) {
 
 const cpuAdvice = "check the CPU limit, the load and the swapping of its machine, and whether something suspends it"
 
-// lackOfCPU returns the health condition "cpu". lacks is true if the timers of this process fire late. Callers then report
-// this condition instead of a slow disk or a slow network.
+// lackOfCPU returns a warning that this process gets too little CPU time, and whether the warning applies. It applies if timers fire
+// late. Callers should then report this warning instead of a slow disk or network.
 func (d *Doctor) lackOfCPU() (_ kv.Condition, lacks bool) {
 	delay := time.Duration(d.timerDelay.Load())
 	reason := fmt.Sprintf("the process lacks CPU time: its timers are up to %v late", delay.Round(time.Millisecond))
 	return kv.Condition{Name: "cpu", Minor: true, Reason: reason, Next: cpuAdvice}, delay > 0
 }
 
-// starvation detects a lack of CPU time, given how late recent timers have fired. It returns the longest delay if the delays could
-// explain a disk write or a round trip of 100 ms. Otherwise it returns 0.
+// starvation detects a lack of CPU time from how late recent timers have fired. If CPU time is lacking, it returns the longest delay,
+// and otherwise 0.
 //
-// Many shorter delays are enough, because such an operation waits for the CPU several times.
+// The evidence is one long delay, or many short ones. Short delays add up: a disk write or round trip waits for the CPU several times,
+// and can then take 100 ms.
 func starvation(delays []time.Duration) time.Duration {
 	const late, minLate, paused = 30 * time.Millisecond, 8, time.Second
 	count := 0

@@ -19,8 +19,8 @@ import (
 // ports connects to the ports of the other members.
 type ports struct {
 	*Doctor
-	// opened is the set of port types, such as the client port, that were reachable on at least one member. If a type was never
-	// reachable anywhere, a firewall may be blocking it on purpose.
+	// opened records each kind of port, such as the client port, that has ever been reachable on any member. Only these kinds are
+	// reported when they are closed. A firewall may block the others on purpose.
 	opened sync.Map
 }
 
@@ -101,8 +101,9 @@ func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs .
 // isClosedPort reports whether a result of connect shows a port that accepts no connection.
 func isClosedPort(err error) bool { return err != nil && !errors.Is(err, errUntested) }
 
-// ofAbsent tests the ports of a disconnected member. It distinguishes a stopped member from a closed peer port, and from a
-// paused process, whose kernel still accepts connections.
+// ofAbsent tests the ports of a disconnected member to find the cause. It detects two problems. The peer port is closed although the
+// client port works. Or the peer port accepts connections but nothing answers, as with a paused process. For a stopped member, it
+// returns nil.
 func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	switch err := connect(ctx, p.host.Peers.Addrs(m)); {
 	case err == nil && p.leads() && p.host.Reports.IsSilent(ctx, m):

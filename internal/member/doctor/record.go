@@ -27,14 +27,14 @@ type history struct {
 	Slow     []kv.SlowRequest  `json:"slow_requests"`
 }
 
-// episode describes one period during which a problem existed. It embeds the latest report of the problem. It also keeps the texts of
-// the first report, because the latest one may describe only how the problem ended.
+// episode is one period during which a problem existed. The embedded Finding is the latest description of the problem. The first
+// description is kept too, because the latest may say only how the problem ended.
 type episode struct {
 	kv.Finding
 	FirstProblem string `json:"first_problem,omitempty"`
 	FirstNext    string `json:"first_next,omitempty"`
-	// Quiet is the time since which the problem has no longer been detected, in Unix milliseconds. It is 0 while the problem is still
-	// detected. Reports keep showing the problem for some time afterwards; see [wiring.Linger].
+	// Quiet is the time at which the problem disappeared, in Unix milliseconds, or 0 if it is still present. The problem is still shown
+	// for a while after this time; see [wiring.Linger].
 	Quiet int64 `json:"quiet_ms,omitempty"`
 }
 
@@ -137,10 +137,10 @@ func (r *Record) RecordSlow(s kv.SlowRequest) {
 	r.changed = true
 }
 
-// setCurrent records which problems exist now. All other recorded problems are marked as ended.
+// setCurrent records the given problems as ongoing, and marks all other recorded problems as ended.
 //
-// A problem in the argument counts as ongoing even if its Finding.Ended is set. Here, that field only means that the latest measurement
-// did not find the problem.
+// A given problem is ongoing even if Finding.Ended is set. In the argument, that field only means that the latest check did not see the
+// problem.
 func (r *Record) setCurrent(current []kv.Finding) {
 	now := r.lock()
 	defer r.mu.Unlock()
@@ -178,9 +178,8 @@ func (r *Record) setCurrent(current []kv.Finding) {
 	r.history.Findings = all
 }
 
-// makeRoom makes space in the list for one more problem of the given kind, and reports success. If necessary, it removes a problem that
-// has ended. If the list already has maxPerKind problems of this kind, it must remove one of those. One kind thus cannot push out the
-// others.
+// makeRoom makes space in the list for a new problem, and reports success. If necessary, it removes one resolved problem. Each kind of
+// problem is limited to maxPerKind entries, so that a frequent kind cannot fill the list.
 func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	count := 0
 	for _, f := range all {
@@ -201,8 +200,8 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	return slices.Delete(all, i, i+1), true
 }
 
-// recurrence is the minimum time that a report looks back for earlier occurrences of a current problem. It applies even if the caller
-// asks for a shorter period, so that a crash loop is visible.
+// recurrence makes repeated problems, such as a crash loop, visible in 'concord doctor'. For a current problem, the diagnosis includes
+// the earlier occurrences within this time, even if the user has asked for a shorter period.
 const recurrence = 10 * time.Minute
 
 // since returns a copy of the events, slow requests and problems that are at most d old. Problems that still exist are always included.

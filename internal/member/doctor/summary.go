@@ -18,8 +18,8 @@ func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: sho
 // period is an interval of time. Its ends are in milliseconds since 1970.
 type period struct{ from, to int64 }
 
-// occurrences lists the kinds of problems that are momentary events, such as a crash. Such a problem stays visible for a while
-// ([wiring.Linger]), but a summary must not report that time as its duration.
+// occurrences lists the kinds of problems that have no duration, such as a crash. 'concord doctor' keeps showing them for the time
+// [wiring.Linger], but must not claim that they lasted so long.
 var occurrences = strings.Fields("crash pause empty_start elections slow_requests refusals throttled token_expired large_reads")
 
 const (
@@ -83,8 +83,8 @@ func summarize(all []kv.Finding) []kv.Finding {
 	return append([]kv.Finding{}, slices.Concat(groups...)...)
 }
 
-// shareConflicts gives all findings about the same conflict between clusters the same subject, so that they count as one problem. This
-// subject lists the members that report the conflict.
+// shareConflicts makes a conflict between clusters count as one problem, even if several members report it. It gives these reports the
+// same Subject: the names of all reporting members.
 func shareConflicts(all []kv.Finding) []kv.Finding {
 	byReason := map[string][]*kv.Finding{}
 	all = slices.Clone(all)
@@ -130,10 +130,10 @@ func mayCause(cause, effect kv.Finding) bool {
 	return slices.Contains(strings.Fields(kinds), effect.Kind)
 }
 
-// coincide reports whether two problems happened at the same time, so that one can explain the other. Each occurrence of the effect
-// must overlap the cause. A small time gap is allowed, because a member reports a crash only after its restart.
+// coincide reports whether the timing allows one problem to be the cause of another. Each occurrence of the effect must overlap the
+// cause in time. There is some tolerance, because a crash is reported only after the restart.
 //
-// The result is false if the cause has ended but the effect continues. An old problem must not hide a current one.
+// A cause that has ended never explains an ongoing effect. Otherwise, an old problem would hide a current one.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
 	if cause.Ended != 0 && effect.Ended == 0 {
 		return false

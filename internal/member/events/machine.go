@@ -183,8 +183,8 @@ func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte)
 	return ids
 }
 
-// appliedEntry is a log entry that was applied. It also contains some values that the state machine
-// had before it applied the entry.
+// appliedEntry contains the commands and results of an applied log entry. It also keeps the compact revision and the expiring leases
+// from just before that entry.
 type appliedEntry struct {
 	commands  [][]byte
 	results   []any

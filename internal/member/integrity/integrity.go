@@ -61,8 +61,8 @@ const (
 	// These times are multiples of checker.unit.
 	probeInterval = 2 // between two test writes
 	probeLimit    = 2 // after which a test write counts as stalled
-	// lossDelay is the minimum time that a member keeps running after its data directory was deleted. Someone may be deleting the
-	// directories of all members. This member's memory would then hold the last copy of the data.
+	// lossDelay is the minimum time that a member keeps running after its data directory was deleted. Stopping at once is risky: if the
+	// directories of all members were deleted, the data exists only in memory.
 	lossDelay = 5
 	minPause  = 20 // between two checks of all files
 
@@ -114,8 +114,8 @@ func (c *checker) publish(ctx context.Context) error {
 	return nil
 }
 
-// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced. It first waits until a majority
-// of the voters works without this member. Until then, this member's memory may hold the last copy of the data.
+// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced. The member's memory may then hold
+// the last copy of the data. So the stop is delayed until a majority of the voters works without this member.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
 	since := time.Now()
@@ -137,8 +137,8 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 	return nil
 }
 
-// isDetached reports whether the directory of the Raft log was deleted or replaced. The deletion of a single log file does not count.
-// isDetached records that case as repairable damage.
+// isDetached reports whether the directory of the Raft log was deleted or replaced. If only a log file was deleted, isDetached marks
+// the log for repair and returns false.
 func (c *checker) isDetached() bool {
 	h := &c.host
 	dir := filepath.Join(h.Dir, "wal")

@@ -98,9 +98,8 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		return v, subject.CheckKeys(kv.ReadAccess, q.Key, q.End)
 	}
 	if permitted, err := subject.Prefixes(q.Own); err == nil {
-		// A gap in the history can affect only some key prefixes, because prefixes with a quota use separate journal files. Report a
-		// gap only if the caller may access an affected prefix. If the caller asks for its own changes (q.Own), only write access
-		// counts.
+		// Tell the caller about missing history records only if they can concern a key prefix that the caller may access. A query for
+		// the caller's own changes (q.Own) considers only prefixes that the caller may write.
 		v.Scope = func(prefix string) bool {
 			if !permitted(prefix) {
 				return false

@@ -33,8 +33,8 @@ const silentPause = 10 * time.Second
 // isLocal reports whether a gap may exist only on this member, so that other members can have its records.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
-// nameHolders finds out where the records are that this member's journal lacks. In each gap, it sets Holder and HolderAddr to the
-// member that has the most of them. Only revisions in [from, to] count; to == 0 means no upper limit.
+// nameHolders finds other members that can fill the gaps in this member's journal. For each gap, it sets Holder and HolderAddr to the
+// member that has the largest part of the missing revisions. Only revisions in [from, to] count; to == 0 means no upper limit.
 func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, to kv.Revision) {
 	if !slices.ContainsFunc(gaps, isLocal) {
 		return
@@ -64,8 +64,8 @@ func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, t
 	}
 }
 
-// revisionsOutside counts the revisions that are in the gap g, but in none of the other gaps. It ignores gaps whose field Series
-// differs from g.Series.
+// revisionsOutside counts the revisions in the history gap g that none of the other gaps covers. Only gaps in the same category of
+// records (g.Series) are compared.
 func revisionsOutside(g kv.HistoryGap, others []kv.HistoryGap) kv.Revision {
 	n := g.To - g.From + 1
 	for _, o := range others {
@@ -83,8 +83,8 @@ type search struct {
 	Revision kv.Revision `json:"revision"`
 }
 
-// find reports whether this member's journal has a change that matches r. If not, the second result says whether other members may have
-// it, because the local journal has a gap.
+// find reports whether this member's journal contains a change that matches r. The second result is true if the journal lacks records
+// that other members may have.
 func (s *Service) find(ctx context.Context, r *search) (found, elsewhere bool, _ error) {
 	q := kv.HistoryQuery{Key: r.Key, End: r.End, MaxRevision: r.Revision, NoChanges: true, Limit: 1}
 	for {

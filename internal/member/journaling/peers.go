@@ -24,8 +24,8 @@ type (
 		// File and Offset request a part of a file.
 		File   string `json:"file,omitempty"`
 		Offset int64  `json:"offset,omitempty"`
-		// PurgedOf, if not 0, asks the receiving member how many purge commands it has completed. The value identifies the journal; it
-		// is a [machine.History.ID].
+		// PurgedOf, if not 0, is the ID of a journal ([machine.History.ID]). It asks the receiver how many purge commands it has
+		// completed in that journal.
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
 		// MissingOf, if not 0, asks the receiving member which journal records it still has to copy from its peers. The value
 		// identifies the journal; see [machine.History.ID].

@@ -108,8 +108,8 @@ func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results 
 	}
 }
 
-// Snapshot wraps the state machine's snapshot, so that writing it also syncs the journal. A restart does not replay the log entries
-// that a snapshot covers. It therefore could not recreate their journal records after a crash.
+// Snapshot is like the state machine's Snapshot, but writing the snapshot also syncs the journal to disk. After a crash, lost journal
+// records are rebuilt by replaying the Raft log. That replay starts at the snapshot, so all older records must already be on disk.
 func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func()) {
 	writeState, release := m.Machine.Snapshot()
 	return func(w io.Writer) error {

@@ -161,17 +161,18 @@ func (ms *Membership) leaderAddr() string {
 	return ""
 }
 
-// errIncomplete means that a membership change is committed, but too few voters have saved the new commit index on disk. A majority of
-// the new voters must do so. Until then, a restart could return them to the previous configuration.
+// errIncomplete means that a membership change is committed, but the old members may still be needed. The change is complete when a
+// majority of the new voters has saved its commit index on disk. Before that, these voters could restart with the old configuration.
 var errIncomplete = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrUnavailable,
 	Message: "the outcome is unknown: a majority of the new voters has not yet stored the change; " +
 		"keep the previous members running, because the others may still need their votes",
 }
 
-// changeAndComplete changes the membership. After a removal or a demotion, it also waits until the new voters have stored that the
-// change is committed, because the caller may then destroy the affected member. It does not wait after other changes, because a new
-// voter may not be running yet.
+// changeAndComplete changes the membership.
+//
+// After a removal or demotion, the caller may destroy the affected member. So the method waits until the remaining voters have recorded
+// on disk that the change is committed. After other changes it does not wait, because a new voter may not be running yet.
 func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.MemberChange) error {
 	err := ms.changeAsLeader(ctx, 0, changes)
 	releasesMember := slices.ContainsFunc(changes, func(c machine.MemberChange) bool {

@@ -17,7 +17,8 @@ type (
 	}
 	departResponse struct {
 		Needed bool `json:"needed"`
-		// NoMajority means that too few voters remain after the announced stops. A leader of version 0.4.0 never sets it.
+		// NoMajority means that the cluster will lose its quorum once the members that have announced a shutdown have stopped. A leader
+		// of version 0.4.0 never sets it.
 		NoMajority bool `json:"no_majority,omitempty"`
 	}
 )
@@ -26,7 +27,7 @@ type (
 type Handover struct {
 	// TimedOut means that the leader has not confirmed in time that the cluster can do without this member.
 	TimedOut bool
-	// NoMajority means that the leader counts too few voters for a majority, after all stops that members have announced.
+	// NoMajority means that the leader expects to lose its quorum once all members that have announced a shutdown have stopped.
 	NoMajority bool
 }
 
@@ -60,8 +61,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 		case <-time.After(pause):
 		}
 	}
-	// A learner may have replaced this voter before it has copied the change history. So wait for that copy before stopping. If this
-	// member leaves the cluster permanently, RemoveMember waits instead.
+	// A learner may just have replaced this member as a voter. Before stopping, give the new voter time to copy this member's change
+	// history. For a permanent removal, RemoveMember does this waiting.
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
@@ -92,7 +93,8 @@ func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) depar
 		// member as a voter, keep this member running and repeat the request.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
-		// Without a learner, retry only briefly. The next leader can tell whether the previous one stops too.
+		// Even without a learner, retry for a short time. The leader may be shutting down too. Its successor can then say whether
+		// enough voters remain for a quorum.
 		isWorthWaiting := hasLearner || time.Now().Before(retryUntil)
 		return departResponse{Needed: canRetry && isWorthWaiting}
 	}

@@ -46,9 +46,9 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	}
 }
 
-// isLevelTooLow reports whether publishOnce has failed because the cluster's feature level is too low.
+// isLevelTooLow reports whether err, an error of publishOnce, means that the cluster's feature level is too low.
 //
-// It returns false during a conflict with another cluster. Such a conflict causes the same error code, but must not stop the member.
+// A conflict with another cluster gives the same error code. In that case the result is false, so that the member keeps running.
 func (ms *Membership) isLevelTooLow(err error) bool {
 	if kv.CodeOf(err) != kv.FailedPrecondition {
 		return false

@@ -25,11 +25,11 @@ type heapSample struct {
 
 const heapWindow = 3 * time.Second
 
-// Needed returns the total size in bytes of live objects, stacks and the Go runtime's own data.
-// Garbage is not included. The size of the live objects is measured at each garbage collection.
+// Needed returns how many bytes the process needs for live Go objects, stacks and the Go runtime. Live objects are measured at each
+// garbage collection.
 //
-// The callback temporary returns the bytes that running requests use, which Needed subtracts. The
-// callback is slow, so Needed calls it at most once per garbage collection.
+// The result excludes the memory of running requests, which the callback must report. The callback is slow, so it runs at most once per
+// garbage collection.
 func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
@@ -45,8 +45,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 		live = objects
 	}
 	permanent := func() int64 {
-		// Subtract the memory that requests have reserved from the live heap. This can subtract too much, because requests may use less
-		// than they reserve. So use the previous measurement as a lower bound.
+		// Exclude the memory that running requests have reserved. Requests may use less than they reserve, so live-temporary() can be
+		// too low. The previous measurement therefore serves as a lower bound.
 		if n := len(h.samples); n > 0 {
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}

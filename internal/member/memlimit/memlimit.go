@@ -31,21 +31,20 @@ const (
 	// 1/reserveShare of the memory limit is reserved for garbage, and for writes that were accepted
 	// but are not applied yet.
 	reserveShare = 8
-	// resumeShare decides when a member that ran out of memory accepts writes again. Its memory use must fall below [Monitor.Usable] by
-	// a margin. The margin is the memory limit divided by resumeShare.
+	// A member that has run out of memory accepts writes again when its memory use falls below [Monitor.Usable] - limit/resumeShare.
 	resumeShare = 16
-	// While memory is scarce (see Monitor.isTight), old revisions may use at most 1/tightHistory of the memory limit. This keeps memory
-	// free for client connections; see [resources.ClientMemoryDivisor]. It must be free in advance, because clients can allocate memory
-	// faster than a compaction frees it.
+	// While memory is scarce (see Monitor.isTight), old revisions may use at most 1/tightHistory of the memory limit. This leaves room
+	// for client connections; see [resources.ClientMemoryDivisor]. Compacting only when clients need the memory would be too slow.
 	tightHistory = 16
-	// When the memory use exceeds [Monitor.Usable], a garbage collection tests whether the memory is really full. Meanwhile, writes may
-	// use up to 1/collectShare of the memory limit in addition.
+	// Writes may briefly exceed [Monitor.Usable] by 1/collectShare of the memory limit. This margin applies while the member runs a
+	// garbage collection to see whether its memory is really full.
 	collectShare = 32
-	// [Monitor.Admit] measures the size of the replicated state again each time clients have written 1/checkShare of the memory limit.
+	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per (memory limit / checkShare) written
+	// bytes.
 	checkShare = 256
-	// These constants decide whether to compact all old revisions while writes are rejected for lack of memory. The compaction runs
-	// only if it frees more than max(limit/fullHistory, minHistory) bytes. Here, limit is the lowest memory limit among this member and
-	// the peers that are out of memory.
+	// When writes are rejected for lack of memory, compacting all old revisions can help. This is done only if it frees more than
+	// minHistory bytes, and more than 1/fullHistory of the memory limit. If a peer with a lower limit is out of memory, the lowest such
+	// limit is used.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -241,8 +240,8 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers reports whether another member probably has enough memory for a write of this size. It assumes so if no peer has reported
-// full memory, and the write is small. Small means at most 1/[resumeShare] of this member's memory limit.
+// FitsOthers guesses whether another member has enough memory for a write of this size. It returns true if no peer is known to be out
+// of memory, and size <= this member's memory limit / [resumeShare].
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -356,8 +355,8 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	case m.limit > 0:
 		free := min(m.Usable()-m.used, m.maxState-m.state())
 		if size >= free {
-			// Only the rejection of a normal-sized write suggests that the member is out of memory. Record it, so that the next memory
-			// measurement reports the limit as reached, unless enough memory was freed.
+			// Remember the rejection, so that the next memory measurement declares the member out of memory, unless enough was freed.
+			// Ignore very large writes, because they can fail even if much memory is free.
 			if size <= m.limit/resumeShare && !upload {
 				m.rejected = true
 			}
@@ -368,9 +367,9 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow gives a second chance to a write that [Monitor.Admit] has rejected, and reports whether it may proceed. Use it for writes that
-// lead to deletions. For example, a worker must claim a job before it can remove the job from its queue. Such writes may use half of
-// the memory reserve; see reserveShare.
+// Borrow reports whether a write that [Monitor.Admit] has rejected may use reserve memory instead. Up to half of the reserve is
+// available; see reserveShare. Use Borrow for writes that help to free memory. For example, a queue worker must write a claim before it
+// can delete a job.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -381,11 +380,14 @@ func (m *Monitor) Borrow(size int64) bool {
 	return true
 }
 
-// FitsState is like [Monitor.Borrow], but counts only the replicated state, so that a growing heap cannot block the write. Use it only
-// for a bounded set of small keys. The check is still needed for those, because their old revisions grow if compaction is off.
+// FitsState reports whether a write of the given size in bytes fits into memory. Unlike [Monitor.Borrow], it counts only the replicated
+// state, so other heap growth cannot block the write.
+//
+// Use it only for a bounded set of small keys. Even such keys can fill the memory with old revisions if compaction is off.
 func (m *Monitor) FitsState(size int64) bool { return m.limit == 0 || m.state()+size < m.ceiling() }
 
-// ceiling returns the memory use, in bytes, at which half of the reserved memory is used.
+// ceiling returns the memory use, in bytes, up to which [Monitor.Borrow] and [Monitor.FitsState] accept writes. It is 15/16 of the
+// memory limit; see reserveShare.
 func (m *Monitor) ceiling() int64 { return m.limit - m.limit/reserveShare/2 }
 
 func outOfMemory(format string, args ...any) error {

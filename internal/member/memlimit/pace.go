@@ -11,24 +11,26 @@ import (
 )
 
 const (
-	// paceTime slows down writes under a key prefix that has a quota. At their maximum rate, these writes would need paceTime to fill
-	// the free memory. This leaves enough time to free old values and log entries, even if several members accept such writes.
+	// paceTime sets the rate limit for writes to a key prefix with a quota: rate = free memory / paceTime. At this rate, old values and
+	// log entries can be freed before the memory is full, even if several members accept writes.
 	paceTime = 10 * time.Second
 	// paceBurst is how far writes may run ahead of their rate limit. At 4 MB/s, for example, 250 ms allow a burst of 1 MB. Further
 	// writes must wait. A write that would wait longer than maxPaceWait is rejected.
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
 )
 
-// paces limits the write rate of each key prefix with a quota. It stores one time per prefix, and each write moves this time forward. A
-// write must wait if the time is too far in the future.
+// paces is a rate limiter for writes to key prefixes that have a quota. For each prefix, it stores the time at which the accepted
+// writes would be finished at the allowed rate. A new write must wait if that time is too far in the future.
 type paces struct {
 	mu    sync.Mutex
 	until map[string]time.Time
 }
 
-// Pace limits the write rate of a key prefix with a quota: it delays a write of size bytes, or rejects it if the delay would
-// be too long. A quota counts only current values, so a fast writer could otherwise fill the memory with old revisions. The
-// callback shrinks reports whether the write reduces the data; such a write is never rejected.
+// Pace slows down writes to a key prefix that has a quota. Quotas do not count old revisions, so a fast writer could otherwise fill the
+// memory with them.
+//
+// Pace delays one write of the given size in bytes. If the delay would be too long, Pace rejects the write, unless shrinks() reports
+// that the write frees space.
 func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks func() bool) error {
 	free := m.free.Load()
 	if m.limit == 0 || free < 0 {

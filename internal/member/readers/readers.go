@@ -63,8 +63,8 @@ func (h *Host) authorize(ctx context.Context, prefixes, keys []string) (err erro
 	return err
 }
 
-// keepPermitted removes from r the prefixes and keys that the caller may not read. It fails only if none remains. An application that
-// loses access to one key thus stays listed as a reader of the others.
+// keepPermitted filters r, in which an application lists the keys and prefixes that it uses. It removes those that the application may
+// not read, and fails only if none remains. One denied key thus does not invalidate the whole list.
 func (h *Host) keepPermitted(ctx context.Context, r *kv.ConfigReader) error {
 	denial := h.authorize(ctx, r.Prefixes, r.Keys)
 	if denial == nil {
@@ -113,9 +113,8 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	return err
 }
 
-// forgetForeignRevisions corrects an application's report r of the configuration revisions that it has accepted or rejected. It clears
-// revisions above the current one, because they come from an earlier cluster. They would wrongly suggest that the application has seen
-// this cluster's changes.
+// forgetForeignRevisions clears the revisions in an application's report r that are higher than the store's current revision. Such
+// revisions come from an earlier cluster. They would make the application's configuration look up to date.
 func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	if r.Rejected > int64(current) {
 		r.Revision = 0

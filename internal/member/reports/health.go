@@ -73,9 +73,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 }
 
-// memoryUsage returns the memory limit and the memory use, in bytes. The last result is true if the limit is reached, or if the member
-// has paused for lack of memory. A paused member can be far below the limit, because it may pause before loading data that would not
-// fit.
+// memoryUsage returns the memory limit and the memory use, in bytes. The boolean is true if the limit is reached, or if the member has
+// stopped applying entries for lack of memory. The second case can occur far below the limit, if the next data to load would not fit.
 func (rep *Reporter) memoryUsage() (limit, used int64, full bool) {
 	limit, used, full = rep.host.Memory.Usage()
 	return limit, used, full || rep.host.Replica.Paused()

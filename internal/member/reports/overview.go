@@ -317,8 +317,7 @@ func peerReport(s *memberStatus, id kv.MemberID) *kv.PeerReport {
 	return nil
 }
 
-// silentFor returns for how long the member with the given ID has sent no messages. Each member in
-// byID reports such a time, and the result is the shortest one.
+// silentFor returns the time since any member in byID last heard from the member with the given ID.
 func silentFor(byID map[kv.MemberID]*memberStatus, id kv.MemberID) (shortest time.Duration) {
 	known := false
 	for _, s := range byID {

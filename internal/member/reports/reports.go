@@ -41,7 +41,8 @@ type Host struct {
 
 	Authorize func(context.Context, kv.Right) error
 	Barrier   func(context.Context, kv.ReadLevel) error
-	// Conflict describes a conflict with another cluster.
+	// Conflict returns the result of the health check "cluster_conflict". This check detects a second cluster with the same name and
+	// secret, but different data.
 	Conflict func() kv.Condition
 	// AddStats and AddReport fill in the fields of the statistics and of the status report that other components of the member
 	// provide.

@@ -85,7 +85,8 @@ func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
 	rep.failures.Store(id, failure{cause: fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), at: time.Now()})
 }
 
-// knownFailures returns the errors with which other members have ended. It omits the members that have run again since then.
+// knownFailures returns the fatal error of each other member that has stopped with one. Members that have restarted since the error are
+// omitted.
 func (rep *Reporter) knownFailures() map[kv.MemberID]string {
 	if rep.host.Transport == nil {
 		return nil

@@ -88,8 +88,9 @@ func violationError(v *kv.Violation) error {
 	return kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
 }
 
-// judge validates the transaction t. Each schema that t sets must be valid. The keys after t must also satisfy each affected strict
-// schema, unless "override" is true. The returned Effect is nil if t fails for another reason, such as a missing permission.
+// judge checks the transaction t against schemas. Any schema that t stores must compile. The data that results from t must satisfy the
+// strict schemas; override=true skips this second check. The returned Effect is nil if t fails before these checks, for example for
+// lack of permission.
 func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Effect, *kv.Violation, error) {
 	view := h.Machine.ViewAs(h.Caller(ctx))
 	defer view.Close()
@@ -142,9 +143,9 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayRead reports whether the caller may read the data that a schema violation names. The name "db" can mean the key "db" or the prefix
-// "db/". The caller needs read permission for at least one of the two. It needs the key if the given list contains "db", and the prefix
-// if the list contains "db/...".
+// mayRead reports whether the caller may read the data that a schema violation names. A name such as "db" can mean the key "db" or the
+// prefix "db/". The caller needs read permission for each of the two that occurs in the given keys. If neither occurs, permission for
+// one is enough.
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })

@@ -90,9 +90,10 @@ func (h *Host) changeQuota(ctx context.Context, c *kv.QuotaChange) (kv.Quota, er
 	return *result.(*kv.Quota), nil
 }
 
-// authorizeCount requires the permission to read the prefix of a new quota, unless the prefix ends with a slash. The use of a quota shows
-// whether keys begin with its prefix, so a caller could otherwise find out their names one character at a time. Hiding the use from
-// that caller would not be enough, because the metrics show the fullest quota to everyone.
+// authorizeCount checks that the creator of a quota may read the quota's key prefix. Prefixes that end with "/" are exempt.
+//
+// A quota's usage reveals whether any key has that prefix, and public metrics can show this usage. An attacker could thus discover key
+// names by creating quotas for "a", "ab", and so on.
 func (h *Host) authorizeCount(ctx context.Context, c *kv.QuotaChange) error {
 	removes := c.MaxBytes == nil && c.MaxKeys == nil
 	if removes || strings.HasSuffix(c.Prefix, "/") {
@@ -180,8 +181,8 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 	steps := []*kv.Schema{s}
 	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {
-		// Write the old schema to its key first, so that an undo can restore it. That key may not exist yet: below feature level 4,
-		// schemas were not stored as keys.
+		// An undo can restore the old schema only if that schema is stored as a key. Schemas that were set below feature level 4 have
+		// no key. So write the old schema first, and then the new one.
 		steps = []*kv.Schema{&old.Schema, s}
 	}
 	for _, step := range steps {

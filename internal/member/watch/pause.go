@@ -28,10 +28,10 @@ func (p *pace) delivered(revisions int, now time.Duration) {
 	p.last = now
 }
 
-// pause delays the next delivery of the watch w. All paused watches resume together, so they deliver the same revisions, and each event
-// is encoded only once.
+// pause delays the next delivery of the watch w. All paused watches resume at the same time, so that each event is encoded only once
+// for all of them.
 //
-// If no watch is paused yet and only a few are waiting to deliver, pause does nothing and returns false.
+// Under low load, pause does nothing and returns false. The load is low if no watch is paused and few are queued.
 func (q *queue) pause(w *Watch) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

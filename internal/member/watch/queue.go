@@ -61,7 +61,7 @@ func (q *queue) addDeferred(call func()) bool {
 	return n > 0
 }
 
-// startWorker starts a worker goroutine, unless the last started worker has not taken any work yet (q.standby). q.mu must be held.
+// startWorker starts a worker goroutine. It does nothing if a new worker is already about to take its first task. q.mu must be held.
 func (q *queue) startWorker() {
 	if !q.standby {
 		q.standby = true
@@ -90,8 +90,8 @@ func (q *queue) work() {
 	}
 }
 
-// take removes the next task from the queue: a function from [Watch.Defer] that is due, or else a watch to run. Both results are nil if
-// the queue is empty. A worker goroutine must pass true in its first call.
+// take removes the next task from the queue. The task is a due callback from [Watch.Defer], or else a watch to run. Both results are
+// nil if the queue is empty. A new worker goroutine passes true once, which allows another worker to be started.
 func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Limits of one read from the history. A read keeps a view of the state machine open. The limits
-// are low, so that the view is closed again soon.
+// These constants limit how much a watch reads from the store at a time. They are low, so that no read keeps a view of the store open
+// for long.
 const (
 	maxReadEvents = 1024
 	maxReadBytes  = 1 << 20
@@ -109,8 +109,8 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 // OrderedHandler is a [kv.WatchHandler] that orders events across several watches. A watch may therefore have to wait until
 // other watches have delivered earlier revisions.
 type OrderedHandler interface {
-	// Admit asks for permission to deliver the revisions [from, to]. It blocks while another watch must deliver first. It returns the
-	// last revision of the range that may be delivered now. The caller must already have delivered all its events before this range.
+	// Admit blocks until it is the calling watch's turn to deliver events of the revisions [from, to]. It returns the highest of these
+	// revisions that the watch may deliver now. The watch must already have delivered all its earlier events.
 	Admit(from, to kv.Revision) kv.Revision
 }
 

@@ -33,8 +33,8 @@ type Watch struct {
 
 	state             atomic.Int32 // running, woken or parked
 	progressRequested atomic.Bool
-	// These fields say where this watch is in the slices Set.open and Set.unread, so that removing it needs no search. unreadPosition
-	// counts from 1, and is 0 while the watch reads no events. Set.mu guards both fields.
+	// These fields allow removing this watch from its [Set] without a search. The first is its index in Set.open. The second is its
+	// index in Set.unread plus 1, or 0 if it is not in that slice. Set.mu guards both.
 	position, unreadPosition int32
 
 	// Owned by the goroutine that runs the watch.
@@ -114,11 +114,10 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// Defer postpones f, so that a handler can send the events of several watches together. Watches with new events wait in a queue. A
-// worker goroutine calls f after it has started the watches that are queued now, or at most maxDeferral of them. If f blocks, other
-// watches continue.
+// Defer runs f later, so that a handler can send the events of several watches together. First, the watches that are now waiting to
+// deliver events get their turn, up to maxDeferral of them. f may block without stopping other watches.
 //
-// If the queue is empty, Defer returns false and never calls f.
+// If no watch is waiting, Defer returns false and never calls f.
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
 
 func (w *Watch) run() {
@@ -249,8 +248,10 @@ func (w *Watch) follow() error {
 	}
 }
 
-// skipUnchanged advances w.next past the revisions that are known not to have changed the watched keys. Otherwise, an idle watch would
-// read these revisions again after a snapshot, and fail if they are compacted. The caller must then read all revisions from w.next.
+// skipUnchanged advances w.next past revisions that did not change the watched keys. This keeps an idle watch from failing after a
+// snapshot, in which these revisions may be compacted.
+//
+// The call clears the watcher's list of changed revisions. So the caller must afterwards read every revision >= w.next.
 func (w *Watch) skipUnchanged() {
 	next := w.watcher.NotifiedRevision() + 1
 	undelivered, _ := w.watcher.TakeRevisions(nil)
@@ -260,8 +261,8 @@ func (w *Watch) skipUnchanged() {
 	w.next = max(w.next, next)
 }
 
-// isClosed reports whether c is closed. It does not lock the channel, whereas a select statement
-// with several channels would. This matters because all watches share the channel.
+// isClosed reports whether c is closed, without taking the channel's internal lock. A select on several channels would take that lock,
+// and all watches would contend for it.
 func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:

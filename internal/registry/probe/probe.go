@@ -35,9 +35,8 @@ const maxReason = 200
 // a member stores a new failure reason only if two consecutive health checks return the same text.
 var currentTime = regexp.MustCompile(`current time \S+ is`)
 
-// Run executes the health check c once; c must be valid. It returns nil if the target is healthy.
-// members contains the addresses and ports of the cluster members. Run never connects
-// to these ports.
+// Run executes the health check c once; c must be valid. It returns nil if the checked service is healthy. The last argument lists the
+// addresses and ports of the cluster's own members. Run refuses to connect to these ports.
 func Run(ctx context.Context, c service.Check, members []target.Host) error {
 	var d net.Dialer
 	return prober{members, net.DefaultResolver.LookupNetIP, d.DialContext}.run(ctx, c)

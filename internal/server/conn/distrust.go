@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// After an aborted TLS handshake, a successful handshake from the same address within retryTime counts as a retry.
+// retryTime is how long a client has to retry a TLS handshake that it has aborted. If the retry succeeds in time, the aborted handshake
+// is not reported.
 const retryTime = time.Second
 
-// distrust tracks the clients that have just aborted a TLS handshake, to see whether their retry succeeds. A browser aborts and retries
-// each handshake if its user has accepted an untrusted certificate. Such a browser works, so 'concord doctor' must not report its
-// connections as refused.
+// distrust keeps 'concord doctor' from reporting harmless TLS handshake failures. If a user has accepted an untrusted certificate, the
+// browser aborts each handshake, and then retries successfully. So distrust records, for each client that has aborted a handshake,
+// whether a later one succeeded.
 type distrust struct {
 	mu      sync.Mutex
 	retries map[string]*bool // by IP address: whether a handshake has succeeded after the aborted one

@@ -12,9 +12,10 @@ const (
 	lostClientTime                    = firstProbe + probes*probeInterval
 )
 
-// detectLostClient makes the operating system close c if the client's host does not respond. A gRPC
-// ping per minute would instead triple the CPU time of an idle member with 10,000 connections.
-// Errors are ignored, because the connection also works without these socket options.
+// detectLostClient makes the operating system close c if the client's host does not respond. It ignores errors, because c also works
+// without these socket options.
+//
+// gRPC pings would be too expensive. With 10,000 connections, one ping per minute on each triples the CPU time of an idle member.
 func detectLostClient(c net.Conn) {
 	if tcp, ok := c.(*net.TCPConn); ok {
 		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: firstProbe, Interval: probeInterval, Count: probes})

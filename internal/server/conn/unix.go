@@ -40,8 +40,8 @@ func listenUnix(path string) (net.Listener, error) {
 	return &unixListener{UnixListener: l, path: abspath.Of(path)}, nil
 }
 
-// unixListener deletes its socket file by the absolute path. After a change of the working directory, the relative path could name a
-// file of the embedding program.
+// unixListener is a Unix socket listener that deletes its socket file when it is closed. It uses the file's absolute path. With a
+// relative path, it could delete the wrong file after a change of the working directory.
 type unixListener struct {
 	*net.UnixListener
 	path   string

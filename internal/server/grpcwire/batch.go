@@ -18,8 +18,8 @@ func AcceptsBatches(ctx context.Context) bool {
 	return p != nil && p.internals.tested && canSend(ctx)
 }
 
-// Send is like stream.SendMsg, but m can also be a [flat.Batch] of several responses. It returns the number of responses. For a batch,
-// Send does not call stream.SendMsg. So do not pass a stream that overrides SendMsg to observe every response.
+// Send sends m, which is one response or a [flat.Batch] of responses. It returns the number of responses. A batch bypasses
+// stream.SendMsg. So do not pass a stream wrapper whose SendMsg must see every response.
 func Send(stream grpc.ServerStream, m any) (responses int, err error) {
 	if batch, ok := m.(*flat.Batch); ok {
 		return batch.Len(), SendBatch(stream.Context(), batch)

@@ -19,7 +19,8 @@ type Callers struct {
 // Registrar wraps s so that only authenticated callers can send gRPC messages larger than [StreamWindow]. The check runs before the
 // message is received.
 //
-// Smaller messages are not checked here. A client must be able to log in, and an invalid request must get the same error as in etcd.
+// Smaller messages pass without authentication, for two reasons. Clients must be able to send a login request. And an invalid request
+// must get the same error as in etcd.
 func (c Callers) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, c.wrapUnary, c.wrapStream)
 }
@@ -100,10 +101,10 @@ func (i *Parser) onlySmallRequests() bool {
 	return i.unannounced == 0 && i.large.Load() == 0
 }
 
-// awaitMessage waits until the length of the nth message of a gRPC call has arrived, and reports whether the message is large.
+// awaitMessage waits for the length prefix of message n of a gRPC call, and reports whether that message is large.
 //
-// If a later message has already begun, the nth is not large. Flow control holds back everything after a large message until the
-// handler has received that message.
+// If message n+1 has already begun to arrive, message n was small. After a large message, flow control would have paused the client
+// until the handler had read it.
 func (i *Parser) awaitMessage(ctx context.Context, n int64) (large bool) {
 	stream := i.internals.streamID(ctx)
 	for {

@@ -109,8 +109,8 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 			most := MaxElements(c.ops)
 			n := countElements(joined.ReadOnlyData(), most, 0)
 			if n > most {
-				// The request has too many operations. Replace it with a request that has exactly
-				// one operation too many, so that the API returns its usual error for this case.
+				// The request has too many operations, so do not decode it. Substitute a dummy request that is just above the limit.
+				// The API then rejects it with the usual error.
 				r.Success = make([]*pb.RequestOp, c.ops+1)
 				return nil
 			}

@@ -24,8 +24,8 @@ const (
 // starts with it.
 const Preface = "PRI "
 
-// parserOf returns the HTTP/2 frame parser for the connection of a call, or nil. It finds the parser through the call's local address, to
-// which package conn has added a method Parser.
+// parserOf returns the HTTP/2 frame parser for the connection of a gRPC call, or nil. Package conn attaches the parser to the
+// connection's local net.Addr, which gRPC makes available in ctx.
 func parserOf(ctx context.Context) *Parser {
 	if p, ok := peer.FromContext(ctx); ok {
 		if a, ok := p.LocalAddr.(interface{ Parser() *Parser }); ok {

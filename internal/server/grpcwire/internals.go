@@ -24,14 +24,15 @@ var testedVersions = []string{"1.85"}
 type Internals struct {
 	tested bool
 	log    *slog.Logger
-	// noStreamID becomes true when the ID of a stream cannot be read.
+	// noStreamID is set if reading an HTTP/2 stream ID from gRPC's unexported fields has failed. The memory of queued messages is then
+	// no longer limited.
 	noStreamID atomic.Bool
 }
 
 // NewInternals returns the accessor for gRPC's unexported state. Pass grpc.Version as the version. NewInternals logs an error if
 // Concord has not been tested with that version of gRPC.
 func NewInternals(version string, log *slog.Logger) *Internals {
-	// Ignore the patch number of the gRPC version. For a patch release of a tested version, the checks at run time are sufficient.
+	// Treat all patch releases of a tested gRPC version as tested. For them, the run-time checks on gRPC's internals are sufficient.
 	minor := version[:max(0, strings.LastIndexByte(version, '.'))]
 	in := &Internals{tested: slices.Contains(testedVersions, minor), log: log}
 	if !in.tested {

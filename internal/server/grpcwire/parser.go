@@ -81,9 +81,10 @@ func (f *frameReader) endsStream() bool { return f.header[4]&flagEndStream != 0 
 func (f *frameReader) isPadded() bool   { return f.header[4]&flagPadded != 0 }
 func (f *frameReader) streamID() uint32 { return binary.BigEndian.Uint32(f.header[5:]) &^ (1 << 31) }
 
-// Parser measures the memory that gRPC uses for the partly received messages of one connection. gRPC has no limit or hook for this
-// memory, so Parser reads the HTTP/2 frames in both directions. The only frames that it can delay are the WINDOW_UPDATE frames for
-// large messages.
+// Parser measures the memory that gRPC uses for the partly received messages of one connection. gRPC neither limits nor reports this
+// memory, so Parser inspects the HTTP/2 frames in both directions.
+//
+// Parser can slow down a large message by holding back its WINDOW_UPDATE frames. It never delays other frames.
 type Parser struct {
 	// Set by NewParser, then read only.
 	internals *Internals
@@ -94,8 +95,8 @@ type Parser struct {
 
 	fromClient, fromServer frameReader
 	registered             bool // only used by the goroutine that reads the connection
-	// hasStreams is set once this connection has a [queuedStream], a gRPC stream that counts the memory of its queued messages. Until
-	// then, the parser need not count the bytes of outgoing DATA frames.
+	// hasStreams is true once any gRPC stream on this connection tracks the memory of its send queue; see [queuedStream]. The parser
+	// counts the bytes of sent DATA frames only if hasStreams is true.
 	hasStreams atomic.Bool
 
 	large atomic.Int64 // number of calls with a large message

@@ -17,8 +17,8 @@ import (
 const (
 	// Approximate memory of a queued message, in addition to its bytes.
 	RequestOverhead, responseOverhead = 64, 256
-	// uncountedQueues is the number of queued bytes per gRPC call that are not added to the measured memory use. Each call is already
-	// charged a fixed amount, [limits.CallMemory], which covers these bytes.
+	// uncountedQueues is how many bytes a gRPC call can queue before they count as additional memory use. The fixed memory estimate for
+	// each call, [limits.CallMemory], already includes these bytes.
 	uncountedQueues = limits.CallMemory
 )
 
@@ -56,8 +56,8 @@ func (i *Parser) countQueues(c *pendingCall) {
 	}
 }
 
-// requestArrived is called when a request message of the call c has fully arrived. From the second message on, it counts the memory
-// that the message uses in gRPC's queue. The caller holds i.mu.
+// requestArrived counts the memory that a fully received request message uses in gRPC's queue. The first message of each call is not
+// counted. The caller holds i.mu.
 func (i *Parser) requestArrived(c *pendingCall) {
 	if !c.hasRequest {
 		c.hasRequest = true
@@ -92,9 +92,8 @@ func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	return stream
 }
 
-// queuedStream wraps a gRPC stream. After each message, it tells the [Parser] how much memory the stream's queued messages use. It
-// skips this for the first request, and for the first response if that is small. Many streams have no other messages, and so avoid this
-// work completely.
+// queuedStream wraps a gRPC stream, and reports the memory of its queued messages to the [Parser] after each message. To keep short
+// streams cheap, it does not report the first request, or a small first response.
 type queuedStream struct {
 	grpc.ServerStream
 	conn                     *Parser

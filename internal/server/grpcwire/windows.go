@@ -117,8 +117,8 @@ func (i *Parser) admitMessage(stream uint32, size int64, window []byte) bool {
 	return false
 }
 
-// waitForMemory reserves size bytes for the large message m of the call c. Then it sends the
-// delayed WINDOW_UPDATE frame, so that the client continues to send.
+// waitForMemory waits until it can reserve memory for m, a large incoming message. It then lets the client send the rest of m, by
+// sending the given HTTP/2 WINDOW_UPDATE frame.
 func (i *Parser) waitForMemory(ctx context.Context, c *pendingCall, m *largeMessage, size int64, window []byte) {
 	r, err := i.limits.Requests.Reserve(ctx, i.account, size)
 	if err != nil {

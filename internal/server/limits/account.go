@@ -115,7 +115,8 @@ func (c *Account) Release() {
 // ID returns the ID of the connection.
 func (c *Account) ID() gate.ConnID { return gate.ConnID(c.id) }
 
-// maxWrite sets the minimum speed at which a client must read a response: maxWrite bytes within the timeout Config.SlowReader.
+// maxWrite is the number of bytes of a response that a client must read within the timeout Config.SlowReader. It thus sets a minimum
+// reading speed.
 const maxWrite = 256 << 10
 
 // Write writes p to w, which must send it on the connection. If the client does not read the data in

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// A callerTable is a hash table of fixed size, so more callers need no more memory. It has 64 shards with one lock each. A shard has 64
-// buckets (tableSets) of 8 entries (tableWays). In a full bucket, a new caller evicts the entry with the lowest callerEntry.value. The
-// hash is seeded, so a client cannot choose whom it evicts.
+// These constants set the size of a callerTable: 64 shards with one lock each, 64 buckets per shard, and 8 entries per bucket. The size
+// is fixed, to limit memory use. In a full bucket, a new client evicts the entry with the lowest callerEntry.value. The hash is seeded,
+// so an attacker cannot choose whom to evict.
 const (
 	tableShards = 64
 	tableSets   = 64
@@ -100,8 +100,8 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	return wait
 }
 
-// reserve returns how long a request must wait so that its caller stays within one request per interval. key identifies the caller. If
-// the wait would exceed the maximum (longest), ok is false and the request is not counted.
+// reserve returns how long a request must wait because of the rate limit. The key identifies a client, which may send one request per
+// interval on average. If wait > longest, ok is false and the request is not counted.
 func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration) (wait time.Duration, ok bool) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)

@@ -24,8 +24,8 @@ func (m callMemory) ReserveCall(requestBytes int) int64 {
 	if m.account == nil {
 		return 0
 	}
-	// All clients share one memory budget. Refuse the call if little of it would remain for the other clients. If the budget ran out,
-	// the server would have to close connections.
+	// Refuse the call if the memory budget that all clients share is nearly used up. This avoids exhausting the budget, which would
+	// force the server to close connections.
 	t, bytes := m.account.table, int64(CallMemory+requestCopies*requestBytes)
 	if isScarce(t.used.Load()+bytes, t.budget.Load()) {
 		return 0

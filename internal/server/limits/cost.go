@@ -37,8 +37,8 @@ type cost struct {
 	refusals map[string]int64
 }
 
-// noteOrigin records where a request came from, so that reports can list the caller's recent addresses. An atomic write for every
-// request would be slow. A recorded address is therefore replaced only for a newer connection, or once in 1021 requests.
+// noteOrigin saves a request's client address for the usage statistics. To avoid an atomic write per request, it overwrites a saved
+// address only for a newer connection, or at every 1021st request.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
@@ -56,8 +56,8 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report returns the resources that one client has used. It copies the last periodic measurement, which may be nil, and fills in the
-// current totals.
+// report returns the resource usage of one client. It combines the current totals with the argument, which is the last periodic
+// measurement or nil.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()

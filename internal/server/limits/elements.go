@@ -74,8 +74,8 @@ func (e *elementCounter) add(text []byte) {
 	}
 }
 
-// admitElements counts the operations and conditions in the next chunk of a JSON transaction. Once the total exceeds fewElements, it
-// reserves memory for decoding them. The reservation also covers the worst case for the unread rest of the request.
+// admitElements counts the operations and conditions in the next chunk of a JSON transaction. When the total first exceeds fewElements,
+// it reserves memory to decode the whole transaction. For the unread part, it assumes the highest possible count.
 func (b *largeBody) admitElements(text []byte) (err error) {
 	e := b.elements
 	switch e.add(text); {

@@ -26,9 +26,9 @@ type incompleteLimit struct {
 	sources map[*Source]struct{} // all sources that have had incomplete messages
 }
 
-// minAge helps to choose which client to disconnect when partly received messages use too much memory. The client with the highest
-// bytes * (age + minAge) goes first. Without minAge, even a huge message would count as 0 while it is new. minAge is small, so that
-// stalled clients still go before fast ones.
+// When partly received messages use too much memory, the server disconnects the client with the highest score: bytes * (age + minAge).
+// Without minAge, a huge new message would have the score 0. minAge is small, so that a stalled client still scores higher than a fast
+// one.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {

@@ -131,8 +131,8 @@ type Usage struct {
 	Connections int64
 	// IncompleteBytes is the memory of partly received messages.
 	IncompleteBytes int64
-	// ConnectionBytes is how much of the clients' shared memory budget is in use, for example by watches and queued messages. If the
-	// member has a memory limit, it also includes a fixed amount per connection and per call.
+	// ConnectionBytes is the memory that all client connections use, for example for watches and queued messages. A fixed overhead per
+	// connection and per call is included only if the member has a memory limit.
 	ConnectionBytes int64
 }
 

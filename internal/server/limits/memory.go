@@ -11,9 +11,11 @@ import (
 )
 
 const (
-	// processMemory is the memory in bytes that is reserved for the process itself. The budget for all clients is: 13/16 * memory limit
-	// - stored data - processMemory. The factor must stay below 7/8, because the member rejects writes at 7/8 of its limit. The minimum
-	// budget is memory limit / resources.ClientMemoryDivisor.
+	// processMemory is the number of bytes reserved for the process itself.
+	//
+	// Clients may use 13/16 of the memory limit, minus the stored data and processMemory. They always get at least
+	// 1/resources.ClientMemoryDivisor of the limit. The fraction 13/16 must stay below 7/8, the level at which the member rejects
+	// writes.
 	processMemory = 48 << 20
 )
 

@@ -43,7 +43,8 @@ type Pool struct {
 	turns map[uint64]*turn
 }
 
-// A turn makes the calls from one client address queue up for memory. Only the first call in this queue competes for the pool's memory.
+// The type turn is a queue of the calls from one client address that wait for memory. Only the first call in each queue competes for
+// the pool's memory.
 type turn struct {
 	first *semaphore.Weighted
 	calls int // guarded by the mutex of the pool

@@ -33,8 +33,8 @@ type episode struct {
 	matters     bool
 }
 
-// lasts reports whether the problem has occurred so often that its cause is probably a program that keeps failing, not a
-// person who has mistyped a command.
+// lasts reports whether the same problem, such as a refused request, has occurred many times. The cause is then probably a program that
+// keeps failing, and not a person who has mistyped a command.
 func (e *episode) lasts() bool {
 	return e.count >= 50 || e.count >= 5 && e.last.Sub(e.first) >= 2*time.Second
 }

@@ -112,7 +112,8 @@ func (r *callerRegistry) evict() bool {
 	return least != nil
 }
 
-// ofToken looks up who uses the token with this hash; addToken stores these entries. For an unknown token, it returns the zero value.
+// ofToken returns the caller that uses the token with the given hash. It returns the zero value if addToken has not registered this
+// token.
 func (r *callerRegistry) ofToken(hash uint64) sender {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// These divisors of the member's memory limit bound the memory for read results. All results together may use half of the limit.
-	// One large result may use more, as long as the process exceeds the limit by at most an eighth.
+	// The results of all reads together may use 1/resultShare of the member's memory limit. A single large result may use more: all
+	// free memory, plus 1/singleShare of the limit.
 	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
@@ -39,8 +39,8 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	}
 	m := l.memoryOf(from)
 	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
-	// The JSON gateway needs the memory until it has sent the HTTP response; Pool.releaseConn then releases it. So return a no-op. If
-	// the connection is already closed, the caller must release the memory as usual.
+	// For the JSON gateway, keep the memory reserved until the HTTP response is sent. Pool.releaseConn releases it then, so the
+	// returned function does nothing. This works only while the connection is still open.
 	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
 		return func() {}, nil
 	}

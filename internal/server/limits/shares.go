@@ -41,7 +41,8 @@ type callerShare struct {
 // callerShares is indexed by [Account.callerKey].
 type callerShares map[uint64]*callerShare
 
-// sum adds up the memory use of the connections. total is for all connections, and idle is for those without calls.
+// sum returns three sums of the memory that connections use: for each caller, for all connections, and for idle connections. A
+// connection without calls is idle, and does not count for its caller.
 func (t *connTable) sum() (shares callerShares, total, idle int64) {
 	shares = callerShares{}
 	t.mu.Lock()
@@ -93,8 +94,8 @@ func (all callerShares) heaviest() *callerShare {
 	return most
 }
 
-// busiest finds the caller with the most busy connections, and returns these connections. A connection is busy while it has calls in
-// progress. The result is empty if no caller has more than closeBatch of them.
+// busiest returns the active connections of the caller that has the largest number of them. A connection is active while it has calls
+// in progress. The result is empty unless that number exceeds closeBatch.
 func (t *connTable) busiest() *callerShare {
 	shares, _, _ := t.sum()
 	most := new(callerShare)
@@ -120,8 +121,8 @@ func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 // so it is too expensive to repeat for each rejected connection.
 const searchPause = 100 * time.Millisecond
 
-// shedAtAddress frees connections for one client address. It looks for users or tokens that have more than the tolerated number of
-// connections from this address. It closes some of their connections, and returns how many.
+// shedAtAddress closes some connections from one client address, and returns how many it has closed. It affects only the users and
+// tokens that have too many connections from this address. The parameter "tolerated" is the number that each may have.
 func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	if last := t.lastSearch.Load(); last != nil && time.Since(*last) < searchPause {
 		return 0
@@ -168,8 +169,8 @@ type scarcity struct {
 	heavy map[uint64]int64
 }
 
-// newScarcity finds the callers that use at least half as much memory as the heaviest caller. It returns nil if no calls are in
-// progress.
+// newScarcity finds the callers that use much memory: at least half as much as the caller that uses the most. It returns nil if no
+// calls are in progress.
 func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	if len(shares) == 0 {
 		return nil
@@ -183,8 +184,8 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether the connection c may open another stream or watch. While memory is scarce, it refuses the callers that use the
-// most memory. A connection of such a caller is still admitted if it uses little memory itself. It may belong to another application
+// admit reports whether the connection c may open another stream or watch. While memory is scarce, it refuses the large connections of
+// the callers that use the most memory. Their small connections are still admitted, because these may belong to another application
 // with the same credentials.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {

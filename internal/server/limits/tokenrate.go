@@ -16,14 +16,13 @@ const (
 	// minTokenBurst is the minimum number of requests that a token may send at once. One command can need several requests,
 	// and should run without a delay even at the lowest rate.
 	minTokenBurst = 10
-	// minUpkeepRate is how many background requests per second a token may send, even if its rate limit is lower. Examples are lease
-	// renewals and the creation of watches. The minimum applies to each request class except workClass.
+	// minUpkeepRate is the lowest rate limit for background requests, such as renewing leases or creating watches, in requests per
+	// second. It overrides a lower limit of an access token. It applies separately to each class of background requests.
 	minUpkeepRate = 100
 )
 
-// class is a category of requests. A token's rate limit applies to each class separately, so that the classes cannot starve each other.
-// For example, heavy writing cannot delay a new watch or a lock renewal. Likewise, background requests do not slow down reads and
-// writes.
+// class is a category of requests. An access token's rate limit applies to each class separately. For example, many writes therefore
+// cannot delay a new watch or a lock renewal.
 type class uint8
 
 const (
@@ -46,8 +45,8 @@ var methodClasses = map[string]class{
 	"/etcdserverpb.Maintenance/Status":   probeClass,
 }
 
-// of returns a copy of s whose rate limit class fits the request. Normally, the gRPC method determines the class. The exceptions are
-// count-only reads of one key, and watch progress requests.
+// of returns a copy of s with the right rate limit class for the request. Most requests keep the class of their gRPC method. A
+// count-only read of one key gets probeClass, and a watch progress request gets progressClass.
 func (s sender) of(request any) sender {
 	switch r := request.(type) {
 	case *pb.RangeRequest:

@@ -171,11 +171,10 @@ func (a *requestFilter) isCrossSite(r *http.Request) bool {
 	return router.IsFromOtherSite(r)
 }
 
-// hasOnlyCertificate reports whether r is a JSON gateway request with a client certificate but no token. It is false while
-// authentication is off.
+// hasOnlyCertificate reports whether a JSON gateway request has a client certificate but no token, while authentication is on. Such a
+// request cannot be authenticated, because the gateway ignores the certificate's name (CVE-2018-16886).
 //
-// A certificate alone cannot authenticate such a request, because the gateway ignores the name in it (CVE-2018-16886). etcd's gateway
-// also rejects requests that have both a certificate and a token.
+// Unlike etcd, Concord accepts a request that has both a certificate and a token.
 func (a *requestFilter) hasOnlyCertificate(r *http.Request) bool {
 	if !strings.HasPrefix(r.URL.Path, gateway.Prefix) || !a.cfg.AuthEnabled() || r.Header.Get("Authorization") != "" {
 		return false

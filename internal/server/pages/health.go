@@ -119,8 +119,8 @@ func NewReadiness(m Member) *Readiness {
 	return r
 }
 
-// learnerCheck returns a health check that fails on a learner, or only warns if "warning" is true. /readyz normally only warns, because
-// a Concord learner serves all requests. With etcd's membership rules, /readyz fails instead.
+// learnerCheck returns a health check that fails if this member is a learner. If the last argument is true, the check only warns.
+// /readyz normally uses the warning, because Concord's learners serve all requests.
 func learnerCheck(m Member, warning bool) check {
 	return check{LearnerCheck, func(context.Context) checkResult {
 		switch {
@@ -214,9 +214,10 @@ func firstFailure(ctx context.Context, checks []check) error {
 	return nil
 }
 
-// installChecks registers the HTTP handlers for health checks under a path such as /readyz. /readyz runs all checks, except those in
-// the query parameter "exclude". /readyz/NAME runs one check. The variadic arguments replace the checks of the same name, but only for
-// /readyz/NAME.
+// installChecks serves health checks under a path such as /readyz. /readyz runs all checks, except those in the query parameter
+// "exclude".
+//
+// /readyz/NAME runs a single check. If the argument "alone" has a check with this name, that variant is used.
 func installChecks(routes *router.Router, path string, checks []check, alone ...check) {
 	routes.Public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]

@@ -83,8 +83,8 @@ type countedStream struct {
 	call *metrics.Method
 }
 
-// SendMsg sends and counts one response, or a batch of responses. gRPC's own SendMsg does not accept batches, so a batch is written
-// directly to the transport. This is safe here, because no later stream wrapper looks at the responses.
+// SendMsg sends one response or a batch of responses, and counts them for the metrics. gRPC's own SendMsg cannot send a batch, so a
+// batch goes directly to the transport. It bypasses the remaining stream wrappers, but none of them inspects responses.
 func (s countedStream) SendMsg(m any) error {
 	responses, err := grpcwire.Send(s.ServerStream, m)
 	if err == nil {

@@ -34,8 +34,8 @@ const startingConns = 256
 const startingDrain = time.Second
 
 // startingDelay is how long a starting member waits before it rejects a write from etcd's Go client. That client gives up after 100
-// attempts. The delay stretches them over etcdctl's whole timeout of 5 s. A longer delay would slow down clients that could use another
-// endpoint.
+// attempts. With 50 ms each, the attempts last for 5 s, which is etcdctl's timeout. A longer delay would slow down clients that could
+// use another endpoint.
 const startingDelay = 50 * time.Millisecond
 
 // StartingConfig configures [Starting]. Its fields are copied from server.Config, after the defaults were filled in.
@@ -95,8 +95,7 @@ func (s *Starting) text() string {
 
 // refuseCall rejects gRPC calls while the member starts. It picks a status that makes etcd's clients retry, even for writes.
 //
-// A starting etcd accepts no connections, so its clients just wait or use another member. This server cannot do the same, because it
-// must answer health checks.
+// etcd simply accepts no connections while it starts. Concord has to accept them, to answer health checks.
 func (s *Starting) refuseCall(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)
 	if !wire.NeedsRepeatStatus(stream.Context(), method) {

@@ -36,10 +36,10 @@ func headerCredentials(r *http.Request) gate.Credentials {
 	return gate.Credentials{}
 }
 
-// restClientTLS returns r.TLS, or nil if r could be a cross-site request forgery. Browsers send the client certificate even for
-// requests from other sites, so it must not authenticate them.
+// restClientTLS returns r.TLS, or nil if r could be a cross-site request forgery. Browsers attach the user's client certificate to
+// forged requests too, so the certificate must be ignored.
 //
-// JSON requests are exempt. Another site can send them only after a successful CORS preflight, which carries no certificate.
+// JSON requests always get r.TLS. A foreign site can send them only after a successful CORS preflight, which carries no certificate.
 func restClientTLS(r *http.Request) *tls.ConnectionState {
 	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !IsFromOtherSite(r) {
 		return r.TLS

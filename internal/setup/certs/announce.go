@@ -43,9 +43,10 @@ func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	return all
 }
 
-// Adopt returns a client's new list of trusted certificate authorities (CAs) after a verified handshake with a member. The list
-// contains the CAs that the member announces in its certificate. From the old list, it keeps the CA that signed this certificate. It
-// also keeps all newer CAs, because the member may not know them yet.
+// Adopt returns a client's updated list of trusted CAs after a verified TLS handshake with a member. The list starts with the CAs that
+// the member's certificate announces.
+//
+// The client also keeps trusting the CA that signed this certificate, and all newer CAs. The member may not know the newer ones yet.
 func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x509.Certificate) {
 	if len(state.VerifiedChains) == 0 {
 		return trusted
@@ -57,8 +58,8 @@ func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x50
 	}
 	candidates := slices.Concat(trusted, state.PeerCertificates[1:])
 	for _, uri := range chain[0].URIs {
-		// The announced hash (pin) covers only the certificate's public key. Also check the self-signature, which protects the other
-		// fields.
+		// The URI identifies a CA certificate only by the hash of its public key. Verify the certificate's self-signature too, to be
+		// sure that nobody has altered the other fields.
 		at := slices.IndexFunc(candidates, func(c *x509.Certificate) bool {
 			return PinOf(c).uri().String() == uri.String() && c.CheckSignatureFrom(c) == nil
 		})

@@ -173,7 +173,7 @@ func (a *Authority) Renew(cert, key string, life time.Duration, more ...string) 
 
 func (a *Authority) sign(public crypto.PublicKey, c Certificate) ([]byte, error) {
 	if c.Name == a.cert.Subject.CommonName {
-		// OpenSSL considers a certificate self-signed if its name is equal to the name of its authority.
+		// With the same name as its CA, the certificate would look self-signed to OpenSSL.
 		return nil, fmt.Errorf("invalid certificate name %q: the authority has the same name; choose another one", c.Name)
 	}
 	life := c.Lifetime

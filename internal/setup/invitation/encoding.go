@@ -29,13 +29,14 @@ const (
 // format describes one kind of encoded text: join tokens or login codes.
 type format struct {
 	prefix, name string
-	// again is the advice for a user whose join token or login code is damaged.
+	// The field "again" holds the advice to show if a join token or login code is damaged.
 	again string
 }
 
-// These prefixes keep join tokens and login codes from being accepted as access tokens. A member checks the length of each token that
-// starts with kv.TokenPrefix, and both kinds fail this check. Without that prefix, the member would look up the token by its hash. That
-// could succeed for a join token; see [Token.Entries].
+// The prefixes of join tokens and login codes.
+//
+// Neither kind may be accepted as an access token. Starting with kv.TokenPrefix ensures this: members then check the length, and reject
+// both kinds. Other text is looked up by its hash, which could succeed for a join token; see [Token.Entries].
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"

@@ -71,8 +71,8 @@ func ParseToken(text string) (Token, error) {
 	return t, nil
 }
 
-// Entries returns the IDs of the access tokens that represent this join token in the cluster, one per permitted use. Each ID is a hash
-// of the whole join token, so a modified join token matches none of them.
+// Entries returns the IDs under which the cluster stores this join token. A join token for n uses is stored as n access tokens. Each ID
+// is a hash of the whole join token and a counter, so modifying the token makes it invalid.
 func (t *Token) Entries() []kv.TokenID {
 	text, all := t.Encode(), make([]kv.TokenID, t.Uses)
 	for i := range all {

@@ -54,8 +54,8 @@ func (p *Profile) InheritedCaller() (Caller, error) {
 	return c, nil
 }
 
-// InheritCaller replaces the credentials in p by those that a parent concord command has received as flags, if any. A child process of
-// a command with a restricted token thus does not fall back to the profile's token. After an error, p has no user and no token.
+// InheritCaller replaces the credentials in p by those from the flags of a parent concord command, if any. For example, if the parent
+// uses a restricted token, its child process must not use the profile's token. After an error, p has no user and no token.
 func (p *Profile) InheritCaller() error {
 	c, err := p.InheritedCaller()
 	if c.Cert != nil {

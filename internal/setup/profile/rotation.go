@@ -34,14 +34,16 @@ type Replacement struct {
 	Authorities string `json:"authorities"`
 	// Token is the machine's new root token. It is empty until the token is registered in the cluster.
 	Token string `json:"token,omitempty"`
-	// Replaces identifies the CA certificates and root tokens to replace in client profiles. It contains the public key hashes of the
-	// old and current certificate authorities, and the SHA-256 hashes of the old root tokens.
+	// Replaces lists the hashes of the credentials to replace in client profiles. For the old and current CAs, it has hashes of their
+	// public keys. For the old root tokens, it has their SHA-256 hashes.
 	Replaces []string `json:"replaces"`
 }
 
-// ReadReplacement reads the new CA certificates and root token that a member has saved after a key rotation. The arguments are the
-// member's settings directory, and the CAs that the caller trusts so far. ok is true if the rotation has replaced any of these CAs.
-// r.Authorities contains the new CAs, plus the caller's CAs that were not replaced.
+// ReadReplacement reads the new CA certificates and root token that a member has saved after a key rotation. dir is the member's
+// settings directory.
+//
+// The second argument lists the CAs that the caller trusts. r.Authorities is this list with the new CAs added and the replaced ones
+// removed. ok is true if any CA was removed.
 func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {

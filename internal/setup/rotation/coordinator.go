@@ -101,9 +101,8 @@ func (s *service) step(ctx context.Context, r kv.KeyRotation, result *kv.KeyRota
 	return each(d.targets, func(p *participant) error { return s.send(ctx, p, request{Version: d.version, Phase: d.to}) })
 }
 
-// survey asks each member for its state in the key rotation, except the members to skip. It returns these states, and all access tokens
-// of the cluster. It fails if a member does not respond or cannot rotate its cryptographic keys. It also fails if a member does not use
-// the keys of its current phase yet.
+// survey asks the members for their progress in the rotation of the cryptographic keys. It omits the members in the skip list. It also
+// returns all access tokens of the cluster. It fails if a member does not respond, cannot rotate its keys, or is still switching keys.
 func (s *service) survey(ctx context.Context, skip []string) (members []participant, tokens []kv.AccessToken, err error) {
 	all, err := s.host.Members(ctx)
 	if err == nil {
@@ -151,11 +150,11 @@ func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members [
 	return members, nil
 }
 
-// ask fetches the key rotation status of the member p, and stores it in p. It tries all of p's peer addresses, and remembers one that
+// ask fetches the key rotation status of the member p, and stores it in p. It tries all of p's addresses, and remembers one that
 // responds.
 //
-// New secrets are later sent only to that address. The other addresses may belong to a different machine that knows the old cluster
-// secret.
+// New secrets are later sent only to that address. Another address could by now belong to a different machine, which could authenticate
+// with the old cluster secret.
 func (s *service) ask(ctx context.Context, p *participant) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -215,8 +214,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// One member has failed to pass the new cryptographic keys to the others. Name the receivers in the error, because the user
-			// may be advised to skip the named members. The sending member is reachable, and should not be skipped.
+			// A member could not send the new cryptographic keys to the others. Blame the receivers, because the sender is known to be
+			// reachable. The user may be advised to exclude the blamed members from the key rotation.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))

@@ -24,9 +24,10 @@ const (
 	secretFile  = "secret"
 )
 
-// Files manages the files that hold a machine's cluster secret and certificate authority. The original files are in a directory that
-// the running member cannot write. A key rotation therefore uses a second directory. The file state.json in that directory is the
-// source of all its other files.
+// Files manages the files with a machine's cluster secret and certificate authority.
+//
+// The running member may not write to the directory with the original files. A key rotation therefore saves the new secrets in a second
+// directory, in state.json. All other files in the second directory are generated from state.json.
 type Files struct {
 	disk           vfs.FS // for the directory rotated
 	first, rotated string
@@ -149,8 +150,7 @@ func newRing(cluster string, secrets ...string) (*secret.Ring, error) {
 	return secret.NewRing(cluster, strings.Join(secrets, "\n"))
 }
 
-// authorityIDs returns a short ID for each CA certificate: the first characters of the hash of its public key. The ID is as long as the
-// ID of a cluster secret.
+// authorityIDs returns a short ID for each CA certificate: the first 8 characters of the hash of its public key.
 func authorityIDs(all []*x509.Certificate) (ids []string) {
 	for _, cert := range all {
 		ids = append(ids, certs.PinOf(cert).String()[:8])

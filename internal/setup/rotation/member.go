@@ -19,8 +19,8 @@ import (
 // Config describes the keys of a member.
 type Config struct {
 	Cluster, Name string
-	// Files manages the member's key files. It is nil if the member cannot rotate its keys, and the field Refusal then says why. In
-	// that case, SecretFile and AuthorityDir are the configured paths of the keys, if any.
+	// Files manages the files with the member's cryptographic keys. It is nil if the member cannot rotate these keys. The next three
+	// fields then give the reason, and the configured paths of the keys, if any.
 	Files                             *Files
 	Refusal, SecretFile, AuthorityDir string
 	// Certificate returns the TLS certificate chain that the member presents to clients. The field is nil if the member has no
@@ -175,7 +175,8 @@ func (s *service) report() (report, error) {
 	return r, nil
 }
 
-// keysInUse returns the IDs of the keys that the running member uses, and the number of connections that still use a removed secret.
+// keysInUse returns the IDs of the cluster secrets and certificate authorities that the member uses. It also counts the connections
+// that still use a removed secret.
 func (s *service) keysInUse() (keys kv.KeyReport, outdated int) {
 	keys.Secrets, outdated = s.host.Secrets()
 	if s.Certificate != nil {

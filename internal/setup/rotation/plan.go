@@ -80,8 +80,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	for i := range members {
 		lowest, highest = min(lowest, members[i].phaseIn(d.version)), max(highest, members[i].phaseIn(d.version))
 	}
-	// An emergency rotation (--now) replaces stolen cryptographic keys, so only current members may know the new keys. If the member
-	// list has changed since the new keys were sent, treat them as exposed too. A planned rotation skips this check.
+	// In an emergency rotation (--now), only current members may know the new cryptographic keys. If the member list has changed since
+	// these keys were distributed, a former member may know them. They then count as exposed.
 	d.now = d.version.Now && lowest < checked
 	exposed := d.now && d.version.Recipients != recipients(members)
 	switch none := d.version == (version{}); {
@@ -98,8 +98,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old tokens before the old certificate authority is retired. An emergency rotation blocks join requests only until that
-	// retirement. Afterwards, anyone with an unrevoked old join token could join.
+	// Revoke the old tokens first, and only then retire the old certificate authority. In an emergency key rotation, retiring the
+	// authority allows machines to join again. Old join tokens must be invalid by then.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {
@@ -114,8 +114,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	return d, nil
 }
 
-// obsoleteTokens returns the access tokens that a key rotation must revoke. These are the join tokens and the machines' root tokens.
-// Each member keeps only its current root token.
+// obsoleteTokens returns the access tokens that a key rotation must revoke: all join tokens, and all root tokens of machines except the
+// current one of each member.
 func obsoleteTokens(v version, members []participant, tokens []kv.AccessToken) []kv.AccessToken {
 	current := map[string]bool{}
 	for _, p := range members {

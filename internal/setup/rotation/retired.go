@@ -79,11 +79,11 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	return nil
 }
 
-// replaceOldTokens revokes tokens again that the last key rotation had revoked. A recovery from older data can make them valid again.
-// It replaces this member's root token, and revokes the join tokens and the tokens of removed machines.
+// replaceOldTokens repeats the token revocations of the last key rotation, if a recovery from older data has undone them. This member's
+// root token is replaced. Join tokens and the tokens of removed machines are revoked.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
-	// The list keys.Replaced contains the IDs of the old tokens, but also that of the current token. Compute the current token's ID, so
-	// that this token is not treated as old.
+	// Compute the ID of the current token, so that this token is not revoked by mistake. keys.Replaced lists it together with the old
+	// tokens.
 	current, invalid := kv.ParseSecretToken(keys.Token)
 	if keys.Phase != checked || invalid != nil {
 		return nil

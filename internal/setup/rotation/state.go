@@ -83,8 +83,8 @@ func generate(cluster string, number uint64, now bool) (keys newKeys, err error)
 
 var numberedAuthority = regexp.MustCompile(` authority \d+$`)
 
-// Created reports whether one of the CA certificates in the PEM text authorities was created by a key rotation. It recognizes such a
-// certificate by the number in its name.
+// Created reports whether a key rotation has created any of the given PEM-encoded CA certificates. Such a certificate has a number in
+// its common name.
 func Created(authorities string) bool {
 	all, _ := certs.ParseCertificates(authorities)
 	return slices.ContainsFunc(all, func(c *x509.Certificate) bool { return numberedAuthority.MatchString(c.Subject.CommonName) })
@@ -100,12 +100,12 @@ type state struct {
 
 	Phase phase   `json:"phase"`
 	Next  newKeys `json:"next"`
-	// NextToken is the new root token of the machine, and the field Token is the current one. NextToken becomes current as soon as the
-	// cluster has stored it.
+	// NextToken is the new root token that the key rotation has created for this machine. It replaces the current root token, in the
+	// field Token, as soon as the cluster has stored the new token.
 	NextToken string `json:"next_token"`
 	Token     string `json:"token,omitempty"`
-	// Replaced contains the hashes of earlier and current root tokens and certificate authorities. If a client profile on this machine
-	// contains one of them, it gets the current one in its place.
+	// Replaced identifies the root tokens and CA certificates to update in this machine's client profiles. It contains the hashes of
+	// both the old and the current ones. A matching token or certificate in a profile is replaced by the current one.
 	Replaced []string `json:"replaced"`
 	// Retired contains the old cluster secrets. The last step of the key rotation uses them to verify that the other members now reject
 	// them.

@@ -55,8 +55,8 @@ func (s *Subject) Prefixes(onlyWrites bool) (permitted func(prefix string) bool,
 	}, err
 }
 
-// HiddenPrefixes returns a function that reports whether a prefix and its settings must be hidden from the caller. The caller may see
-// a prefix if the caller has the right [kv.ManageCluster], or may access at least one key with that prefix.
+// HiddenPrefixes returns a function that reports whether to hide a key prefix and its settings from the caller. A prefix is visible if
+// the caller may access at least one key under it. The [kv.ManageCluster] right makes all prefixes visible.
 func (s *Subject) HiddenPrefixes() (hidden func(prefix string) bool, err error) {
 	permitted, err := s.Prefixes(false)
 	manages := s.CheckRight(kv.ManageCluster) == nil

@@ -9,11 +9,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Deadline returns when an access token expires, in Unix milliseconds. The argument is its [kv.TokenID.Mark]. The result is 0 if the
-// token has no TTL, or if the feature level is below 4.
+// Deadline returns the wall-clock time at which an access token expires, in Unix milliseconds. The argument is the token's
+// [kv.TokenID.Mark]. The result is 0 for a token without a TTL, and below feature level 4.
 //
-// Unlike cluster time, this time keeps running while the cluster is stopped. Each member compares the deadline with its own clock. A
-// member with a wrong clock may thus reject the token, but cannot delete it.
+// The deadline can pass even while the cluster is stopped. Each member checks it with its own clock. A wrong clock can make a member
+// reject the token, but never delete it.
 func (t *Tables) Deadline(mark uint64) int64 {
 	if t.accessTokens.nextExpiry != math.MaxInt64 {
 		if a := t.accessTokenByMark(mark); a != nil {

@@ -60,8 +60,8 @@ func (t *Tables) userOfRules(set ruleSet) *user {
 	return u
 }
 
-// ExternalSubject returns the [Subject] for a caller that has logged in with a JWT of an external issuer. An expired login is treated
-// like an invalid access token, so the caller's watches end too.
+// ExternalSubject returns the [Subject] for a caller that has logged in with a JWT from an external issuer. If the login has expired,
+// the Subject is marked as having an invalid token. This also ends the caller's open watches.
 func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Subject {
 	s := Subject{tables: t, named: true, invalidToken: true}
 	u := t.userOfRules(token.rules)

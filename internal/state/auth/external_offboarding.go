@@ -25,9 +25,9 @@ const (
 	issuerClockLead = 60_000
 )
 
-// Offboarded reports whether a JWT must be refused because [Tables.LogOut] has logged out its owner. The arguments are the owner's name
-// and the JWT's issue time. A JWT is refused if it may have been issued before the logout. This allows for an issuer's clock that is
-// ahead; see issuerClockLead.
+// Offboarded reports whether a JWT must be refused because it may be older than its owner's logout; see [Tables.LogOut]. The arguments
+// are the owner's name and the JWT's issue time. A JWT dated shortly after the logout is also refused, because the issuer's clock may
+// be ahead; see issuerClockLead.
 func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	identity := trust.Identity(name)
 	return slices.ContainsFunc(t.cutoffs, func(c cutoff) bool { return issuedAt <= c.time && c.identity == identity })
@@ -69,8 +69,8 @@ func (s *Subject) ruleNames() (names []string) {
 	return names
 }
 
-// Identities returns the external (JWT) identities that match the given name; see [trust.Selects]. It searches only the identities in
-// the auth tables and in current logins. A mistyped name thus matches nothing, and revoking its access does not appear to succeed.
+// Identities returns the known JWT identities that match the given name; see [trust.Selects]. An identity is known if it appears in t
+// or in a current login. For a mistyped name the result is empty, so the operator is not told that a revocation has succeeded.
 func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	add := func(names ...string) {
 		for _, name := range names {
@@ -129,8 +129,8 @@ func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	return steps
 }
 
-// externalNames returns the OpenID Connect login names of the person whose access is being revoked. If o.Who is an email address, the
-// result includes a name that consists of only this address, with no issuer.
+// externalNames returns the OpenID Connect login names of o.Who, the person whose access is being revoked. If o.Who is an email
+// address, the result also contains "oidc:: <EMAIL>", a login name without issuer and subject.
 func (o *Offboarding) externalNames() []string {
 	names := slices.Clone(o.Identities)
 	if strings.Contains(o.Who, "@") {

@@ -150,8 +150,8 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 	return &next, err
 }
 
-// acceptsSameJWTs reports whether other would be a duplicate of the issuer i: both have the same URL, audience and Browser setting,
-// and they have the same signing keys or the same KeysURL. An empty KeysURL means the API server of Kubernetes.
+// acceptsSameJWTs reports whether two JWT issuers are duplicates. Their fields URL, Audience and Browser must be equal, and so must
+// either Keys or KeysURL. Two empty KeysURLs are equal too: both mean the Kubernetes API server.
 func (i *issuer) acceptsSameJWTs(other *issuer) bool {
 	sameClaims := i.URL == other.URL && i.Audience == other.Audience
 	sameKeys := i.KeysURL == other.KeysURL || i.Keys == other.Keys
@@ -206,8 +206,8 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		next.Serial = t.nextNumber()
 	}
 	if sameCallers {
-		// next.lineage lists who is responsible for the access that this login rule grants. Keep the old list. Add the caller who edits
-		// the rule only if the edit adds a role.
+		// Update next.lineage, the list of people and tokens that are responsible for this login rule. The old entries stay. The
+		// current caller is added only if the rule now grants an additional role.
 		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
 		if !addsRole {
 			next.lineage = nil

@@ -78,7 +78,8 @@ func creatorLineage(a *accessToken, find func(name string) *accessToken, depth i
 	return l.with(qualified(a.creator))
 }
 
-// qualified adds the prefix "user:" to a [CallerName] that has no prefix yet. The creators of a credential are recorded in this form.
+// qualified converts a plain user name such as "alice" to "user:alice". A name that contains a colon stays unchanged. Credentials store
+// the names of their creators in this form.
 func qualified(name string) string {
 	if strings.Contains(name, ":") {
 		return name
@@ -122,8 +123,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	if a.lineage != nil {
 		return
 	}
-	// Whoever created a join token also counts as the creator of the joining machine's token. The join token is already deleted. But
-	// the token that reserves the machine's name has the same creators, so copy them from there.
+	// A new machine's root token inherits the list of creators from the join token that the machine has used. That join token is
+	// already deleted. So copy the list from the placeholder token that reserves the machine's name during the join.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage
@@ -131,8 +132,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	}
 }
 
-// RecordPasswordSetter records the caller as the creator of a user's password. It also records who created the caller's credential, and
-// so on. It does nothing unless c adds a user or sets a password. It modifies t, so call it only directly after [Tables.With].
+// RecordPasswordSetter records who has set a user's password: the caller, the creator of the caller's credential, and so on. It does
+// nothing unless c adds a user or sets a password. It modifies t in place, so call it only on a fresh result of [Tables.With].
 func (t *Tables) RecordPasswordSetter(c *Change, caller *Subject) {
 	u := t.findUser([]byte(c.Name))
 	setsPassword := c.Op == SetPassword && !u.noPassword
@@ -170,8 +171,8 @@ func (t *Tables) AppendRecords(dst []byte, logins *LoginTokens) []byte {
 	return dst
 }
 
-// DecodeRecords decodes the additional data about credentials that [Tables.AppendRecords] has written. It modifies t and the login
-// tokens in place, so call it only directly after [Decode].
+// DecodeRecords decodes the output of [Tables.AppendRecords]: who created each credential, when each login expires, and which tokens
+// have expired. It modifies t and logins in place, so call it only directly after [Decode].
 func (t *Tables) DecodeRecords(data []byte, logins *LoginTokens) error {
 	r := reader{data: data}
 	text := func() string { return r.string(math.MaxInt32) }

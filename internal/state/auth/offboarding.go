@@ -29,15 +29,15 @@ type Step struct {
 	Token                kv.TokenID
 	// Root is true if the credential has the role root.
 	Root bool
-	// Old is true if the credential stays valid because of its age, or the age of one of its creators. This happens only if the
-	// operator has limited the offboarding to credentials that were created or changed after a chosen time; see [Offboarding.Changed].
+	// Old is true if the credential is too old to be revoked, or was created by such a credential. This happens only if the operator
+	// revokes just the credentials that were created or changed after a chosen time; see [Offboarding.Changed].
 	Old bool
-	// EndsCaller is true if this step deletes a rule that the caller's own login has matched. That ends the login, so this caller cannot
-	// complete the offboarding.
+	// EndsCaller is true if this step would log the caller out, by deleting a login rule that the caller has used. This caller
+	// therefore cannot complete the offboarding.
 	EndsCaller bool
 }
 
-// Offboarding selects the credentials of a person or machine whose access must end. A name without a prefix such as "user:"
+// Offboarding is a request to end the access of a person or machine. Names in it can have a prefix, as in "user:alice". A plain "alice"
 // selects the user, the token and the machine with this name.
 type Offboarding struct {
 	// Who is the name of the person or machine.
@@ -52,16 +52,17 @@ type Offboarding struct {
 	Logins *LoginTokens
 	// Identities lists the JWT identities of the person or machine that loses access (Offboarding.Who); see [Tables.Identities].
 	Identities []string
-	// Changed contains the credentials and JWT issuers that were created or modified after a time that the operator has specified. If
-	// it is not nil, older credentials stay valid. This does not protect the credentials of Who itself, the tokens of machines, or join
-	// tokens.
+	// Changed, if not nil, limits the revocation to recent credentials. It names the credentials and JWT issuers that were created or
+	// modified after a time that the operator has chosen.
+	//
+	// The limit does not apply to machine tokens, to join tokens, or to the credentials of [Offboarding.Who] itself.
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
 
-	// The credentials in these two sets are not revoked, and neither is any credential that was created with them. The first set holds
-	// the credentials that were not changed recently; see [Offboarding.Changed]. The second holds those that [Offboarding.Keep]
-	// exempts.
+	// These two sets list the credentials that are not revoked. The set "old" has those without a recent change
+	// ([Offboarding.Changed]). The set "kept" has the explicit exemptions ([Offboarding.Keep]). A credential that was created with a
+	// listed one is not revoked either.
 	old, kept map[string]bool
 	// redirected contains the recently changed JWT issuers and their login rules. An attacker may have changed these issuers to log in
 	// with forged JWTs.
@@ -87,8 +88,9 @@ func (t *Tables) lineageEntries(name string) []string {
 	return []string{userPrefix + name, tokenPrefix + name, machinePrefix + name}
 }
 
-// PlanOffboarding plans how to remove the access of o.Who, but changes nothing. It returns one step per credential. The plan covers the
-// credentials that o.Who owns or has created, even indirectly, and those of unknown origin.
+// PlanOffboarding plans how to lock out the person or machine o.Who, but changes nothing. It returns one step per credential. The plan
+// covers all credentials that o.Who owns or has created, even through other credentials. It also covers credentials whose creator is
+// unknown.
 func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	who, find := t.lineageEntries(o.Who), t.tokenFinder()
 	o.redirected = t.redirected(o.Changed)
@@ -141,9 +143,8 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	return steps, nil
 }
 
-// oldCredentials returns the set of credentials that were not created or changed recently. The argument names the recently changed
-// credentials; see [Offboarding.Changed]. A nil argument gives a nil result. The root tokens of machines and join tokens never count as
-// old.
+// oldCredentials returns the set of all credentials except the recently created or changed ones, which the argument lists; see
+// [Offboarding.Changed]. Join tokens and the root tokens of machines are excluded too. The result is nil if the argument is nil.
 func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	if changed == nil {
 		return nil
@@ -151,8 +152,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// Machine tokens and join tokens are never exempt from revocation because of their age. A machine stores its secret token
-		// itself, and not only a hash.
+		// Do not spare old machine tokens and join tokens. A machine stores its token's secret, not only a hash, so even an old token
+		// can be stolen.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
@@ -165,8 +166,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	return old
 }
 
-// redirected finds the login rules that may have accepted forged JWTs. Whoever changes a JWT issuer can forge logins for all its rules.
-// The result names the changed or deleted issuers, and their rules. The argument is [Offboarding.Changed].
+// redirected returns the names of the changed or deleted JWT issuers, and of their login rules. An attacker who has changed an issuer
+// could have forged logins for these rules. The argument is [Offboarding.Changed].
 func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	names := map[string]bool{}
 	for name := range changed { // the order has no effect
@@ -178,8 +179,9 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	return names
 }
 
-// isRedirected reports whether name refers to a changed JWT issuer (see o.Changed), or to one of its login rules. An attacker who has
-// changed an issuer can log in with forged JWTs. Even an unchanged rule of that issuer therefore cannot be trusted.
+// isRedirected reports whether the named JWT issuer or login rule may be controlled by an attacker. This applies to each issuer whose
+// settings were changed (see o.Changed), and to all rules of that issuer. The changed settings could make the cluster accept forged
+// JWTs.
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
 // keptCredentials returns the names of the credentials that the offboarding must not revoke: those in o.Keep that exist.
@@ -201,10 +203,10 @@ func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides whether a credential is revoked when a person loses access. The first argument lists the person's names. l lists the
-// credential's creators, followed by the credential itself.
+// step decides what happens to one credential when a person loses access. It returns s, the planned revocation, with the final Action
+// and Reason. Action is empty if the credential is unrelated to the person.
 //
-// s proposes the revocation, and the result is the final decision. Its Action is empty if the credential is unrelated to the person.
+// "who" lists the person's names. l is the credential's chain of creators, and ends with the credential itself.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -221,8 +223,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine):
-				// The offboarded person has invited a machine, and this credential was created on that machine. The machine is still a
-				// member, and the person does not own its credentials. So keep the credential.
+				// Keep this credential, because it comes from a machine that is still a cluster member. The person who loses access has
+				// only invited that machine, and does not own its credentials.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:
@@ -249,8 +251,7 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	return s
 }
 
-// keep changes the given steps so that they do not revoke the named credentials. It reports whether any step concerns one of these
-// credentials.
+// keep edits a revocation plan (steps), so that the named credentials stay valid. It reports whether the plan mentions any of them.
 func keep(steps []Step, names []string, reason string) (found bool) {
 	for i := range steps {
 		if s := &steps[i]; slices.Contains(names, s.Credential) {

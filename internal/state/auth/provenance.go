@@ -47,8 +47,8 @@ func (t *Tables) DecodeProvenances(data []byte) error {
 	return r.err
 }
 
-// Origin returns the name of the machine that owns the caller's access token, or that has created it directly or indirectly. It returns
-// "" if there is none. Tokens that the caller creates inherit this name as [kv.AccessToken.Origin].
+// Origin returns the name of the machine from which the caller's access token descends, or "". For example, the token of machine n1
+// creates token A, and A creates B. All three have the origin "n1"; see [kv.AccessToken.Origin].
 func (s *Subject) Origin() string {
 	if s.accessToken == nil {
 		return ""
@@ -57,8 +57,8 @@ func (s *Subject) Origin() string {
 	return cmp.Or(token.MachineName(), token.Origin)
 }
 
-// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token for the machine n.Machine. If n.ID is already a
-// permanent root token that belongs to no machine, the machine gets that token instead.
+// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token of the host named n.Machine. A permanent root token
+// with the ID n.ID may already exist. If it has no host yet, it is assigned to n.Machine instead.
 func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	validName := n.Machine != "" && checkLabel(n.Machine) == nil
 	permanentRoot := n.Expires == 0 && slices.Contains(n.Roles, kv.RootName)

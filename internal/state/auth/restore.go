@@ -14,13 +14,13 @@ import (
 // Ending contains the arguments of [Tables.End], which cleans up the credentials and permissions of a restored backup. End removes
 // those that have expired or were revoked since the backup.
 type Ending struct {
-	// Later contains the cluster's auth tables from some time after the backup, or is nil. If it is set, [Tables.End] keeps only the
-	// access that both the backup and these newer tables grant.
+	// Later is a version of the users, roles and tokens that is newer than the backup, or nil. If it is set, [Tables.End] removes all
+	// access that this newer version no longer grants.
 	Later *Tables
 	// The field Time is the cluster time of the backup. The field Now is the wall-clock time of the restore, in milliseconds.
 	Time kv.Time
 	Now  int64
-	// Machines makes [Tables.End] remove the join tokens, and the root token of each machine.
+	// If Machines is true, [Tables.End] removes all join tokens, and the root tokens of the cluster's machines.
 	Machines bool
 	// Except contains tokens that the option [Ending.Machines] must not remove. It can be nil.
 	Except *Tables
@@ -42,9 +42,9 @@ func (e *Ended) add(root bool, format string, args ...any) {
 	}
 }
 
-// End removes the credentials and permissions that have expired or were revoked since a backup. t comes from that backup, and e
-// describes what has happened since. End returns the new tables and a list of the changes. It never grants anything, and can remove
-// even the last root credential.
+// End keeps a restore from reviving credentials and permissions that have expired or were revoked. The receiver is the auth state from
+// the backup, and e describes what has happened since. End returns the corrected state and a list of the changes. It never grants
+// anything, and can remove even the last root credential.
 func (t *Tables) End(e Ending) (*Tables, Ended) {
 	var ended Ended
 	next := *t
@@ -107,8 +107,8 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 	return change, true
 }
 
-// limitUsers keeps a restore from bringing back revoked access. It removes from t the users, passwords and role assignments that the
-// given newer tables no longer contain.
+// limitUsers keeps a restore from bringing back revoked access. It compares the restored users in t with a newer state of the cluster.
+// It removes the users and role assignments that were deleted since, and disables the passwords that were changed.
 func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	var users []*user
 	cache := grantsCache{}
@@ -168,11 +168,11 @@ func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	})
 }
 
-// commonWith merges the old and new settings of a JWT issuer. The result accepts only callers that both accept. The signing keys may
-// differ. So may the OAuth scopes, which only add claims.
+// commonWith merges a JWT issuer from a backup (i) with a newer version of that issuer. The result has the newer signing keys, and the
+// OAuth scopes that both versions share.
 //
-// Any other difference changes who can log in, so commonWith returns nil. The old settings may have been withdrawn, and the new ones
-// may come from an attacker.
+// If any other setting differs, the result is nil, because neither version can be trusted. An operator may have withdrawn the old
+// settings, or an attacker may have written the new ones.
 func (i *issuer) commonWith(later *issuer) *issuer {
 	if later == nil {
 		return nil
@@ -188,10 +188,11 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks compares t with newer auth tables. It returns one line for each credential or role that is missing in t, or grants less there.
+// Lacks lists the access that the given newer tables grant, but t does not. It returns one line of text per affected credential or
+// role.
 //
-// It skips tokens that have expired at the given wall-clock time. It also skips machine tokens, because a machine gets a new token when
-// it joins.
+// It ignores tokens that have expired at the given wall-clock time. It also ignores the tokens of machines, because a machine gets a
+// new token when it joins.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
@@ -241,10 +242,11 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns a copy of t, extended by the roles, users, tokens, JWT issuers and login rules of an earlier cluster. It also
+// WithUnseen returns a copy of t that also contains the roles, users, tokens, JWT issuers and login rules from "former". It also
 // returns the names of the added items.
 //
-// It skips revoked tokens and machine tokens. It also skips items that exist in t, or in any of the tables in the last argument.
+// An item is added only if neither t nor any element of "seen" contains it. Revoked tokens and the root tokens of machines are never
+// added.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)

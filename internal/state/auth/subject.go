@@ -45,10 +45,10 @@ type Credentials struct {
 	Mark     uint64
 }
 
-// TokenSubject returns the permissions of a client that has sent a token. Before the call, look up c.Mark among the login tokens, and
-// pass the result. If the result is nil, TokenSubject looks for an access token instead.
+// TokenSubject returns the permissions of a client that has sent a token. The second argument is the stored login token with the short
+// ID c.Mark, or nil. With nil, TokenSubject looks for an access token instead.
 //
-// As in etcd, a login token survives changes of the auth revision, but not a change of the user's password.
+// As in etcd, a login token stays valid when the auth revision changes, but not when the user's password changes.
 func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Subject {
 	s := t.Subject(c.Name, c.Revision)
 	if s.tables == nil {
@@ -149,12 +149,10 @@ func (s *Subject) credentialsChanged() bool {
 	return s.user != nil && s.revision < s.user.credentialsRevision
 }
 
-// CheckRight returns nil if the caller has the right r. Such a right does not refer to specific
-// keys.
+// CheckRight returns nil if the caller has the privilege r, which is not tied to specific keys.
 //
-// As in etcd, the caller may have an outdated auth revision, and the right [kv.AnyUser] does not
-// require that the user exists. Unlike in etcd, the caller must have authenticated after the last
-// password change.
+// Two rules are as in etcd: an outdated auth revision is accepted, and [kv.AnyUser] does not require an existing user. Unlike etcd,
+// CheckRight rejects a login from before the user's last password change.
 func (s *Subject) CheckRight(r kv.Right) error {
 	switch {
 	case s.tables == nil:
@@ -200,8 +198,8 @@ func (s *Subject) hasValidCredentials() bool {
 	return s.user != nil && !s.invalidToken && !s.credentialsChanged()
 }
 
-// CheckReadAccessTokens returns nil if the caller may read access tokens. A non-nil result own is
-// the caller's own access token; the caller may then read only this token.
+// CheckReadAccessTokens says which access tokens the caller may read. If both results are nil, the caller may read all tokens. If a
+// token is returned, the caller may read only that token, which is its own. An error means no access.
 func (s *Subject) CheckReadAccessTokens() (own *kv.AccessToken, err error) {
 	if err = s.CheckRight(kv.ManageAuth); err != nil && s.accessToken != nil {
 		t := s.accessToken.export()

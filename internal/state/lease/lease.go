@@ -187,11 +187,11 @@ func (t *Table) SetTTL(key []byte, old, expires kv.Time) {
 	}
 }
 
-// Expired appends the leases with deadline <= now to the slice, up to a length of max. The second result is true if other leases may
-// have expired too.
+// Expired appends the leases with deadline <= now to the slice, until the slice has max elements. The second result is true if more
+// leases may have expired.
 //
-// The deadline index can still list a renewed lease under its old deadline. Expired corrects up to max such entries. This side effect
-// is visible only in NextDeadline.
+// As a side effect, it updates up to max entries of t.deadlines that renewals have made outdated. This affects only the result of
+// NextDeadline.
 func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more bool) {
 	type indexEntry struct {
 		id       kv.LeaseID

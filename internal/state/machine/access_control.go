@@ -99,8 +99,8 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	if !caller.Restricted() {
 		return nil
 	}
-	// Reject a suspended token early, before a transaction's result is saved under its request ID. The client can then repeat the
-	// request after the suspension has ended.
+	// Reject a suspended token here, so that the error is not saved as the result for the request ID. Otherwise, a retry would get the
+	// saved error even after the suspension has ended.
 	if caller.Limits().Suspended {
 		return kv.ErrTokenSuspended
 	}

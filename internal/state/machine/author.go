@@ -50,8 +50,8 @@ func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
 	return appendAuthorTrailer(cmd, a)
 }
 
-// AppendMembersAuthor adds the caller c to an encoded membership change, like [AppendMembersCaller]. If the history is enabled, it also
-// adds the author of the change.
+// AppendMembersAuthor records in an encoded membership change who has requested it. It appends the authenticated caller c, like
+// [AppendMembersCaller]. If the change history is enabled, it also appends the [kv.Author] that the history will show.
 func (m *Machine) AppendMembersAuthor(context []byte, c *kv.Caller, a *kv.Author) []byte {
 	flagAt := len(context)
 	context = AppendMembersCaller(context, c)

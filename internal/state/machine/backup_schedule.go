@@ -34,9 +34,9 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
-// ExtendBackupRetention updates the backup schedule after a restore. Each retention period is raised to at least its value in the
-// given, newer schedule of the same cluster. The public keys for encryption are not copied from that schedule, because an attacker may
-// have set them.
+// ExtendBackupRetention keeps a restore from shortening the retention of backups. The argument is a backup schedule that is newer than
+// the restored one. For each retention period, the longer of the two values is kept. The newer schedule's encryption keys are not
+// copied, because an attacker may have set them.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
 		c.backups.KeepAtLeast(later)
@@ -48,9 +48,9 @@ func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 // backup, but the schedule has no public keys to encrypt new backups.
 const EncryptedMarker = ".encrypted"
 
-// NoteEncryptedSource records a restore from an encrypted backup. The restored settings may contain outdated public keys for encrypting
-// new backups. The method removes these keys, and sets [EncryptedMarker] so that the operator must choose new ones. It does nothing
-// below feature level 4.
+// NoteEncryptedSource records that the state was restored from an encrypted backup. It removes the public encryption keys from the
+// backup schedule, because they may be outdated. The operator must then choose new ones; see [EncryptedMarker]. It does nothing below
+// feature level 4.
 func (m *Machine) NoteEncryptedSource() {
 	if c := *m.config.Load(); c.settings.Level >= Level4 {
 		c.backups.Recipients = nil

@@ -18,8 +18,8 @@ import (
 func EncodeTxn(dst []byte, t *kv.Txn) []byte {
 	unconditional := len(t.Compare) == 0 && len(t.Failure) == 0
 	singlePut := unconditional && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut
-	// Encode a single put in the short form kindPut, unless it writes a schema. An administrator may write a schema without a
-	// permission for its key. But only kindTxn supports this exception; see [Machine.managesSchema].
+	// A single put has a shorter encoding, kindPut. Do not use it for a key that stores a schema. Administrators may write such a key
+	// without a key permission, but only the code for kindTxn allows that; see [Machine.managesSchema].
 	if singlePut && t.ID.IsZero() && !schemakey.Is(t.Success[0].Key) {
 		return appendPut(append(dst, byte(kindPut), 0), &t.Success[0], nil)
 	}

@@ -99,8 +99,8 @@ func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	return ended
 }
 
-// DatedAuthTables is like [Machine.AuthTables], but adds a wall-clock deadline to each access token with a TTL. Below feature level 4,
-// the state does not store these deadlines. Nothing is added if the state contains no wall-clock time.
+// DatedAuthTables is like [Machine.AuthTables], but also computes the wall-clock expiry time of each access token with a TTL. This is
+// needed below feature level 4, where these times are not stored. If m has recorded no wall-clock time, nothing is computed.
 func (m *Machine) DatedAuthTables() *auth.Tables {
 	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
 }

@@ -46,11 +46,11 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota selects the keys for one expiry command. If a quota covers keys[0], it returns only keys with a quota, otherwise only
-// keys without one.
+// selectByQuota keeps one expiry command from mixing keys that have a quota with keys that have none. It returns the keys of the same
+// kind as keys[0].
 //
-// The change history has a separate disk budget for each of these two kinds. A mixed command would use the budget of the keys without a
-// quota, and push out their records.
+// Each kind has its own disk budget in the change history. With a mixed command, keys with a quota would use up the budget of the other
+// keys.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil
@@ -115,19 +115,20 @@ func (m *Machine) TimeCommand(term kv.Term, since kv.Time) []byte {
 	return EncodeExpire(nil, term, nil, nil)
 }
 
-// A new leader resumes the cluster time from the last log entry, which delays expiries. So the leader regularly logs the time; see
-// [Machine.TimeCommand].
+// These constants say how often the leader writes the cluster time to the log if only access tokens can expire. The interval is 1/64 of
+// the time until the next token expires, and at most one hour.
 //
-// These constants apply if nothing but access tokens can expire. The leader logs the time after 1/64 of the shortest remaining
-// lifetime, and at least hourly. A leader change thus extends a lifetime by at most 1/64.
+// A new leader continues from the last logged time. So a leader change delays a token's expiry by at most one interval.
 const (
 	timeCommandFraction    = 64
 	maxTimeCommandInterval = kv.Time(time.Hour / time.Millisecond)
 )
 
-// timeCommandDue reports whether the leader should write the cluster time to the log now; see [Machine.TimeCommand]. A new leader
-// continues from the last logged time. If that time were old, access tokens would expire late. The arguments are the last logged
-// cluster time and the current one.
+// timeCommandDue reports whether the leader should write the cluster time to the Raft log again; see [Machine.TimeCommand]. "last" is
+// the time most recently written.
+//
+// A new leader resumes the cluster clock from that time. Without regular writes, a leader change would delay the expiry of access
+// tokens.
 func (a *publishedAccess) timeCommandDue(last, now kv.Time) bool {
 	next := a.tables.NextExpiry()
 	return next != math.MaxInt64 && now-last >= min((next-last)/timeCommandFraction, maxTimeCommandInterval)

@@ -115,8 +115,8 @@ func (m *Machine) WallDeadline(mark uint64) int64 {
 	return m.AuthTables().Deadline(mark)
 }
 
-// TimeAt converts a wall-clock time after the last log entry to an estimated cluster time. It returns 0 below feature level 4, or if no
-// log entry has contained a wall-clock time yet.
+// TimeAt estimates the cluster time at the given wall-clock time, which must be later than the last log entry. It returns 0 below
+// feature level 4, or if no log entry has contained a wall-clock time yet.
 func (m *Machine) TimeAt(wall time.Time) kv.Time {
 	offset := m.wallOffset.Load()
 	if offset == 0 || m.ClusterLevel() < Level4 {

@@ -43,7 +43,8 @@ type History struct {
 	Purges     []Purge
 	PurgeCount uint64
 	Forgotten  kv.Revision
-	// Losses lists where disaster recoveries may have lost changes, oldest first. Only recoveries that have removed members are listed.
+	// Losses lists the points in the history at which a disaster recovery may have lost changes, oldest first. A recovery is listed
+	// only if it removed members.
 	Losses []Loss
 	// Quotas lists the revision ranges in which a key prefix had a quota, oldest first. It goes back to the start of the history.
 	Quotas []QuotaPeriod
@@ -73,10 +74,10 @@ const (
 	maxPurgeBytes = 1 << 20
 )
 
-// PurgesAfter returns the purge commands that remain to be executed. The parameter count is the number of purges already executed.
+// PurgesAfter returns the purge commands that the caller must still execute. The argument is how many it has executed so far.
 //
-// h keeps only recent purges. If a remaining one is no longer known, the second result is false. The caller must then discard all
-// journal records up to the revision h.Forgotten.
+// The second result is false if the list is incomplete, because h keeps only recent purges. The caller must then discard all journal
+// records up to the revision h.Forgotten.
 func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	if count >= h.PurgeCount {
 		return nil, true
@@ -114,19 +115,21 @@ func (m *Machine) EnableHistory() {
 	m.setConfig(&c)
 }
 
-// restartHistory makes the members discard their journals. Call it after a change of the state outside of the Raft log.
+// restartHistory starts a new, empty change history, so the members discard the history on their disks. Call it after changing the
+// state without a Raft log entry, as a restore does.
 func (m *Machine) restartHistory() {
 	if h := m.History(); h.Enabled {
 		m.recorder.wall = 0
-		// Clear the table that maps times to revisions. It comes from a backup, so it would return outdated revisions for times between
-		// the backup and the restore.
+		// Clear the mapping from times to revisions. After a restore, the mapping ends at the time of the backup, and would give
+		// outdated revisions for later times.
 		m.shared.history = revisionSamples{}
 		m.setHistory(m.newHistory(h.HistorySettings))
 	}
 }
 
-// RecordLoss notes in the history that a disaster recovery may have lost writes; see [Loss]. They lie between the last applied entry
-// and the given revision and time. Call it before removing the other members, and before [Machine.AdvanceRevision].
+// RecordLoss notes in the history that a disaster recovery may have lost the writes after the last applied entry; see [Loss]. The
+// arguments are the revision and the time at which the recovered cluster continues. Call RecordLoss before removing the other members,
+// and before [Machine.AdvanceRevision].
 func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	h := *m.History()
 	if !h.Enabled {

@@ -62,7 +62,8 @@ type Marks [SeriesCount]Mark
 // Event tells the journal to write one record. The slices in an Event are valid as long as the [Batch] that contains the event.
 type Event struct {
 	Series Series
-	// Prev identifies the previous journal record of the same [Series], and Mark identifies the record of this event.
+	// Mark is the position of this event's record in the journal. Prev is the position of the previous record of the same class
+	// ([Series]).
 	Prev, Mark Mark
 	// Author is the input of [DecodeAuthor].
 	Author []byte
@@ -82,12 +83,12 @@ const (
 const (
 	// maxWall is the last millisecond of the year 9999.
 	maxWall = 253402300799999
-	// If the wall clock jumps back by less than ignoredStep milliseconds, the history keeps its previous timestamp. The history does
-	// follow larger jumps. Otherwise, one wrong timestamp far in the future would freeze its time.
+	// ignoredStep keeps history timestamps from going backwards. If the wall clock jumps back by less than this many milliseconds, the
+	// previous timestamp is reused. Larger jumps are accepted, so that the timestamps recover after a clock was far ahead.
 	ignoredStep = 60_000
-	// busyVersion detects frequently written keys. Once a key's version exceeds it, the history stores the key's puts separately; see
-	// [Busy]. This is needed for Kubernetes Lease objects. They are rewritten constantly, but have no etcd lease by which they could be
-	// recognized.
+	// busyVersion is the number of writes after which a key counts as frequently written. The history stores further puts of this key
+	// apart from ordinary changes; see [Busy]. An example is a Kubernetes heartbeat (a Lease object), which has no TTL or etcd lease
+	// that would mark it as temporary.
 	busyVersion = 1000
 )
 
@@ -154,8 +155,8 @@ func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0
 
 func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
-// MayBeBusy reports whether the creation or deletion of k may be recorded in [Busy], the part of the history for frequent changes. This
-// applies to keys with a lease or TTL, and to Concord's reserved keys.
+// MayBeBusy reports whether k has a lease or a TTL, or is one of Concord's reserved keys. The history may store the creation and
+// deletion of such keys apart from ordinary changes; see [Busy].
 func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
@@ -217,8 +218,8 @@ func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	return revision
 }
 
-// addEvent queues a journal event for the command that is being applied. The journal has several classes of records ([Series]), each
-// with its own sequence numbers. The event gets the next number of the given class.
+// addEvent queues a journal event for the command that is being applied. The argument is the event's category, such as [Admin]. Each
+// category numbers its events separately.
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))

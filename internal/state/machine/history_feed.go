@@ -20,8 +20,8 @@ const (
 	maxRetainedBytes = 256 << 20
 )
 
-// FeedPosition describes the state of the change history between two events of a [Feed]: the history settings, the newest records and
-// the revision.
+// FeedPosition is a point in a [Feed], the stream of events for the change history. It holds the history settings, the positions of the
+// newest records, and the store revision at that point.
 type FeedPosition struct {
 	History *History
 	// Last contains the marks of the newest records.
@@ -50,11 +50,10 @@ func (b *Batch) Changes(rev kv.Revision, yield func(c *mvcc.Change)) {
 // Close releases the batch.
 func (b *Batch) Close() { b.view.Close() }
 
-// Feed passes change events from the state machine to the journal. If the journal is too slow, events are dropped, so the state machine
-// never waits. It is safe for concurrent use.
+// Feed is a queue of events from the state machine to the journal, which records changes on disk. A full Feed drops events, so the
+// state machine never waits. A Feed is safe for concurrent use.
 //
-// Events contain no keys or values; the journal reads these from the store. The Feed keeps them readable even if their revision is
-// compacted.
+// Events contain no keys or values. The journal reads that data from the store, where the Feed protects it from compaction.
 type Feed struct {
 	m     *Machine
 	ready chan struct{}
@@ -66,7 +65,8 @@ type Feed struct {
 	disables []Disable
 }
 
-// Backlog contains the number and the size of the events that wait in a [Feed] until the journal reads them.
+// Backlog measures the events in a [Feed] that the journal has not read yet. Events is their number, and EventBytes is their size.
+// WrittenBytes is the size of the changed keys and values.
 type Backlog struct{ Events, EventBytes, WrittenBytes int64 }
 
 // Large reports whether so much data waits in the [Feed] that the journal should read it without delay.
@@ -149,8 +149,8 @@ func (m *Machine) retainChanges() {
 	f.Shed(maxRetainedBytes)
 }
 
-// Shed frees memory by dropping the oldest queued batches of events. A queued batch can keep a read view open, so that compaction
-// cannot free its data. Shed drops batches until this pinned data is within the given limit in bytes.
+// Shed frees memory by dropping the oldest queued batches of events. A batch can hold a view of the store, which keeps old values in
+// memory. Shed stops when the remaining views hold at most the given number of bytes.
 func (f *Feed) Shed(limit int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

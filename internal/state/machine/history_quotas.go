@@ -13,8 +13,8 @@ import (
 
 // QuotaPeriod records that a key prefix had a quota from revision After+1 to revision Last.
 //
-// The history stores changes under a quota separately ([QuotaMain], [QuotaBusy]). If some of these records are lost, the periods show
-// which prefixes can be affected. Concord's reserved keys can be affected too.
+// The history stores the changes of such prefixes separately ([QuotaMain], [QuotaBusy]). A gap in that part of the history affects only
+// prefixes that had a quota at the time, and Concord's reserved keys.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision
@@ -23,8 +23,8 @@ type QuotaPeriod struct {
 const (
 	// ongoing is the value of QuotaPeriod.Last while the quota still exists.
 	ongoing kv.Revision = math.MaxInt64
-	// maxQuotaPeriods limits the length of [History.Quotas], which records when each prefix had a quota. Above the limit, the two
-	// oldest finished periods are merged into one that covers all keys.
+	// maxQuotaPeriods is the maximum length of [History.Quotas]. Each entry there is a period in which a key prefix had a quota. If
+	// there are too many, the two oldest finished periods are merged. The merged entry applies to all keys.
 	maxQuotaPeriods = 2 * kv.MaxQuotas
 )
 

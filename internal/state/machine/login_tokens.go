@@ -118,11 +118,10 @@ func (m *Machine) LoginToken(mark uint64) *auth.LoginToken {
 	return m.access.published.Load().tokens.ByMark(mark)
 }
 
-// TokenCaller returns the caller that a login token or access token identifies. ok is false for an invalid or expired token, or if the
-// user or password has changed since the login. The second result is true if a login token should be renewed, because less than half of
-// its TTL is left.
+// TokenCaller returns the caller that a login token or access token identifies. "ok" is false if the token is invalid or expired, or
+// its user or password has changed since the login. "renew" is true if a login token has less than half of its TTL left.
 //
-// Pass the current [auth.Hour]; it is saved as the access token's last use.
+// "hour" must be the current [auth.Hour]. It is recorded as the time of an access token's last use.
 func (m *Machine) TokenCaller(id kv.TokenID, hour int64) (c kv.Caller, renew, ok bool) {
 	access, now := m.access.published.Load(), kv.Time(m.clusterTime.Load())
 	c, ok = access.tables.UseAccessToken(id, hour)

@@ -89,8 +89,8 @@ type Machine struct {
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
-	// unwrittenPrefix is the key prefix whose first write [Machine.PrefixWritten] signals. It starts as Options.Prefix, and is cleared
-	// by that write.
+	// unwrittenPrefix equals Options.Prefix until a key with this prefix is written, and is empty afterwards. [Machine.PrefixWritten]
+	// signals that first write.
 	unwrittenPrefix string
 
 	// storeMu guards store and storeReplaced, because Restore replaces them. The

@@ -34,7 +34,8 @@ const (
 	// PlaceMember sets the fields Zone and NeverVote of the member Member.ID. It does not change the voters, so it can be an ordinary log
 	// entry instead of a Raft configuration change.
 	PlaceMember
-	// RemoveAbsentMember is a RemoveMember that no operator has requested; see [Machine.RemovalOf].
+	// RemoveAbsentMember is like RemoveMember, but marks the removal as automatic, not requested by an operator; see
+	// [Machine.RemovalOf].
 	RemoveAbsentMember
 )
 

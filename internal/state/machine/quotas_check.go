@@ -10,8 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// weight contains the properties of a key that determine how much of a quota the key uses. size is the total length of the key and its
-// value, and is 0 only for a key that does not exist.
+// weight describes a key for quota accounting. weight.size is len(key) + len(value), or 0 if the key does not exist.
 type weight struct {
 	size  int64
 	lease kv.LeaseID
@@ -21,8 +20,8 @@ func weightOf(r *mvcc.Record) weight {
 	return weight{size: int64(len(r.Key) + len(r.Value)), lease: r.Lease}
 }
 
-// maxIdleBytes limits the total size of the keys of idle queue workers, per prefix. An idle worker has a lock key while it waits for a
-// job. These keys are exempt from the prefix's quota. Otherwise they could fill the quota, and nobody could add a job.
+// Each queue worker holds a lock key while it waits for a job. These keys do not count towards a quota, because they could fill it and
+// block new jobs. maxIdleBytes limits their total size instead, per key prefix with a quota.
 const maxIdleBytes = 128 << 10
 
 // isIdleWorker reports whether key is a lock key of an idle queue worker. The idle workers of a queue wait for a common lock, and each
@@ -70,13 +69,12 @@ type Allowance uint8
 const (
 	// WithinQuota is the allowance of ordinary writes.
 	WithinQuota Allowance = iota
-	// StoresReason lets a queue worker store the error text of a failed job, even if this exceeds a quota. The limit is twice the
-	// quota. If the usage was already above the quota when the quota was set, the limit is twice that usage. Beyond the limit, the text
-	// is not stored.
+	// StoresReason lets a queue worker exceed a quota to store the error text of a failed job. Usage may grow to 2 * max(quota, usage
+	// when the quota was set). Beyond this limit, the error text is not stored.
 	StoresReason
-	// WorksOnJob lets a queue worker exceed a quota while it processes jobs. It is like [StoresReason], but allows three times the
-	// quota. The worker needs this room to lock a delayed job, because the lock key can be as large as the job. The locks of running
-	// jobs get extra room; see claimKeys and claimBytes.
+	// WorksOnJob lets a queue worker exceed a quota, so that it can still process jobs. It is like [StoresReason], but the limit is
+	// three times the quota. Workers need this space for the keys that lock jobs; such a key can be as large as its job. The constants
+	// claimKeys and claimBytes allow further space for the locks of running jobs.
 	WorksOnJob
 	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
 	// results of health checks.

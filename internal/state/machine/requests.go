@@ -45,8 +45,8 @@ const (
 // between members, but do not affect any result.
 type requestResults struct {
 	byID map[[16]byte]int32
-	// windows and ring are indexed by client number. A snapshot can share a window, so call
-	// writableWindow before you change a window.
+	// windows[i] holds the recent request results of client number i. The slice "ring" has the same indexes. A snapshot may still be
+	// reading a window, so call writableWindow before changing one.
 	windows []*window
 	ring    []ringLinks
 	// oldestWithResults is the number of the least recently active client whose request results are still retained; 0 means none.

@@ -168,8 +168,8 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 	return c, nil
 }
 
-// hasSection reports whether the snapshot continues with the section that has the given tag. The format version determines which
-// sections up to tagBackups exist. Later sections are optional, so hasSection peeks at the next byte.
+// hasSection reports whether the next section of the snapshot has the given tag. For tags <= tagBackups, the snapshot's format version
+// gives the answer. Sections with higher tags are optional, so hasSection peeks at the next byte.
 func (s *sectionReader) hasSection(tag byte) bool {
 	switch {
 	case tag == tagAuth:

@@ -36,8 +36,8 @@ type revisionSamples struct {
 	list []revisionSample
 }
 
-// add stores a sample of the current revision and time, if the revision has changed. When samples come too fast, the new one replaces
-// the previous one; see [revisionSample.isRecent]. Dropping the new one instead could lose the last revision before an idle period.
+// add stores a sample of the current revision and time, if the revision has changed. If samples arrive too fast, the new one overwrites
+// the previous one; see [revisionSample.isRecent]. The newest revision thus always has a sample, even if the store then becomes idle.
 func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	n := len(s.list)
 	if n > 0 && rev == s.list[n-1].revision {

@@ -19,8 +19,8 @@ const maxSchemaChanges = 100
 
 // Effect describes which schemas a transaction changes, and which keys it writes under strict schemas.
 //
-// The proposing member computes and validates the Effect, and sends its [Verdict] along. The state may change before the transaction is
-// applied. The state machine therefore computes the Effect again, and accepts the Verdict only if the hash Effect.Basis is the same.
+// A member validates the Effect before it proposes the transaction. Other writes can make this validation ([Verdict]) outdated. To
+// detect that, the state machine computes the Effect again, and compares the hashes in Effect.Basis.
 type Effect struct {
 	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets or removes.
 	Schemas *Schemas
@@ -28,11 +28,11 @@ type Effect struct {
 	// Strict lists the affected schemas that have the option [kv.Schema.Strict]. A schema is affected if the transaction sets it, or
 	// writes a key under its prefix.
 	Strict []*Schema
-	// Basis is a hash of the state on which the transaction's schema validation depends. A different hash means that the validation is
-	// outdated.
+	// Basis is a hash that changes when the transaction must be validated against the schemas again. It is 0 if Effect.Changes and
+	// Effect.Strict are empty.
 	//
-	// The hash covers the revision of the schemas, the results of the transaction's comparisons, and the version of the keys under each
-	// schema in Effect.Strict. It is 0 if Effect.Changes and Effect.Strict are empty.
+	// The hash has three inputs: the revision of the schemas, the results of the transaction's comparisons, and the version of the keys
+	// under each affected strict schema.
 	Basis  uint64
 	writes []*kv.Op
 }
@@ -69,10 +69,11 @@ func (s *Schemas) Concern(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.For(op) != nil || s.strictFor(nil, op) != nil
 }
 
-// CheckSchemaOwner returns nil if the caller may change the schema of a prefix. The caller needs the right [kv.ManageCluster], or a
-// write permission specifically for schema keys.
+// CheckSchemaOwner returns nil if the caller may change the schema of a key prefix. This needs [kv.ManageCluster], or a write
+// permission that is limited to the keys that store schemas.
 //
-// A permission for all keys is not enough. It did not cover schemas before feature level 4, and must not gain that power.
+// A write permission for all keys is not enough. Otherwise, the upgrade to feature level 4 would give existing users control over
+// schemas.
 func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 	err := caller.CheckRight(kv.ManageCluster)
 	if err == nil {
@@ -158,8 +159,9 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// Do not let an undo remove a schema by accident. Each schema is stored in a key, but a schema from before feature level 4 is older
-	// than its key. Undoing the creation of that key must not remove the schema. Any transaction with comparisons may be such an undo.
+	// Deleting the key that stores a schema normally removes the schema. But a schema from before feature level 4 already existed
+	// without a key. Undoing the creation of its key must therefore keep the schema. Any transaction with comparisons is treated as a
+	// possible undo.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0
@@ -184,8 +186,8 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	return nil
 }
 
-// After predicts the keys and values under prefix after a transaction with the effect e. It returns one put per key, sorted by key. A
-// strict schema limits the amount of data under its prefix. The method stops early once the result exceeds these limits.
+// After predicts which keys and values will exist under prefix once the writes in e are applied. It returns one put per key, sorted by
+// key. The result can be incomplete if it exceeds the size limits for a strict schema.
 func (v View) After(e *Effect, prefix string) []kv.Op {
 	keys := map[string]kv.Op{}
 	gone := map[string]bool{}

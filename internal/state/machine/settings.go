@@ -15,13 +15,13 @@ type Settings struct {
 	LeaderReads bool
 	// Retention is how long history is retained. Default: 10 minutes.
 	Retention time.Duration
-	// HistoryBytes limits the size of the retained old revisions, in bytes. If the current keys are larger than that, their total size
-	// is the limit instead. Default: 256 MiB.
+	// HistoryBytes limits the size of the retained old revisions, in bytes. The effective limit is max(HistoryBytes, total size of the
+	// current data). Default: 256 MiB.
 	HistoryBytes int64
 	// Autopilot lets the leader promote, replace and remove members automatically. Default: true.
 	Autopilot bool
-	// Voters is the odd number of voters that the autopilot tries to reach. The default depends on the cluster's initial size: 3 for up
-	// to 4 members, otherwise 5. From feature level 3 on, larger clusters get more, such as 7 for 7 or 8 members; see
+	// Voters is the odd number of voters that the autopilot tries to reach. The default is 3 if the cluster was created with up to 4
+	// members, and otherwise 5. At feature level 3 or higher, a cluster created with 7 or 8 members gets 7, and so on; see
 	// [Machine.VoterTarget].
 	Voters int
 	// DeadAfter is how long a member must be unreachable before the autopilot
@@ -34,7 +34,8 @@ type Settings struct {
 	RemoveAfter time.Duration
 	// LeaderZone is the zone in which the autopilot keeps the leader, or empty. It needs [Level3].
 	LeaderZone string
-	// ProtectLeases is the stored value of the setting [kv.LeaseRules.Protect]. It requires the feature level [Level3].
+	// ProtectLeases restricts who may revoke a lease that has no keys; see [kv.LeaseRules.Protect]. It requires the feature level
+	// [Level3].
 	ProtectLeases bool
 }
 
@@ -235,8 +236,8 @@ func (m *Machine) VoterTarget() int {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
 	case c.initialSize >= 7 && c.settings.Level >= Level3:
-		// Keep the number of voters that the operator chose when creating this large cluster. At feature level 3 and above, the
-		// autopilot demotes all voters beyond the returned number.
+		// The operator has created a cluster with at least 7 members, so keep that many voters, rounded down to an odd number. With the
+		// usual result of 5, the autopilot would demote the others.
 		return (c.initialSize - 1) | 1 // the largest odd number up to initialSize
 	case c.initialSize >= 5:
 		return 5

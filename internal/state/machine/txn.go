@@ -32,8 +32,8 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		// In this kind of request ID, Seq is a hash of the request; see package requestid. Each request has its own client ID, and its
-		// retries have the same hash. A different hash means that the client ID was reused for another request, which is an error.
+		// Detect the reuse of a request ID for a different request. In this kind of ID, the client ID is unique to one request, and Seq
+		// is a hash of that request; see package requestid. So a true retry has the same Seq as the first attempt.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
 			// The first attempt of this request ran before feature level 4, and saved its result under the sequence number 1. Use the

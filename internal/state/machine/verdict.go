@@ -49,8 +49,8 @@ type Verdict struct {
 // the schema changes before the write is applied. With a strict schema, a change of any key under its prefix has the same effect.
 var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
 
-// InvalidWrite is the error for a transaction that violates a schema. Its value is the index of the offending write in
-// [Verdict.Invalid]. The value len(Verdict.Invalid) means that the transaction was rejected as a whole; see [Verdict.Rejected].
+// InvalidWrite is the error for a transaction that violates a schema. InvalidWrite(i) blames the write at index i of [Verdict.Invalid].
+// If i equals the length of that slice, it blames the whole transaction; see [Verdict.Rejected].
 type InvalidWrite int
 
 func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
@@ -134,9 +134,9 @@ func (c *config) hasRule(key []byte) bool {
 	return c.quotas.of(key) != nil || c.schemas.table.of(key) != nil || schemakey.Is(key)
 }
 
-// checkSchemas enforces the schemas for t. The proposing member has already validated t, and sent the result as a [Verdict].
-// checkSchemas fails if that result is outdated, or if t would execute an invalid write. It returns the writes that [Verdict.Override]
-// exempts from their schema.
+// checkSchemas returns an error if t would violate a schema. It relies on m.verdict, the validation result from the member that
+// proposed t. It also fails if that result is outdated. If the client has asked to bypass the schemas ([Verdict.Override]),
+// checkSchemas returns the writes that bypass one.
 func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []*kv.Op, _ error) {
 	switch {
 	case e.Basis != m.verdict.Basis:

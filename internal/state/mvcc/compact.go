@@ -7,35 +7,32 @@ import (
 )
 
 const (
-	// maxChainWalk limits the cost of moving a record to another page. To move a version, compaction walks through the key's newer
-	// versions. To move a key, it walks through all of them. If there are more than maxChainWalk, the record is not moved for now.
+	// maxChainWalk limits the cost of defragmenting memory. To move a key or one of its versions, compaction must walk the key's linked
+	// list of versions. If the walk needs more than maxChainWalk steps, the move is postponed.
 	maxChainWalk = 128
 	// stuckRevisions applies if a memory page cannot be freed, because one of its records cannot be moved. The store tries again after
 	// it has compacted this many further revisions.
 	stuckRevisions = 1024
-	// deadShare and minDeadBytes say when compaction defragments memory, by moving records out of the emptiest pages. Obsolete records
-	// must exceed both minDeadBytes and 1/deadShare of the memory for keys and versions. With 1/7, the memory overhead is at most 17%,
-	// and a steady load moves few records.
+	// Compaction defragments the store's memory when obsolete records exceed two thresholds: minDeadBytes, and 1/deadShare of the
+	// memory for keys and versions. The fraction 1/7 is a compromise. It limits the memory overhead to 17%, yet few records must be
+	// moved under a steady load.
 	deadShare    = 7
 	minDeadBytes = 2 * pageSize
-	// tightDeadShare replaces deadShare when the memory use exceeds Options.TightBytes. Compaction then starts earlier: as soon as
-	// obsolete records fill 1/40 of the memory pages. Otherwise these records could keep a member at its memory limit, and block
-	// writes.
+	// tightDeadShare replaces deadShare when the memory use exceeds Options.TightBytes. Memory is then defragmented as soon as 1/40 of
+	// it holds obsolete records. Waiting longer could keep the member at its memory limit, and block writes.
 	tightDeadShare = 40
 )
 
 // compaction records the progress of freeing compacted history. Only the writer uses it.
 type compaction struct {
-	// Compaction has three stages. Each has a field with the revision to compact, or 0.
-	//
-	// "queued" is the revision that SetCompacted has requested. "pending" waits until no open view can read older revisions. "target"
-	// is in progress: removeHistory frees the history before it.
+	// The revision of a compaction moves through three fields; 0 means none. SetCompacted stores it in "queued". It then waits in
+	// "pending" until no open view can read older revisions. Finally it moves to "target", and removeHistory frees the older history.
 	queued, pending kv.Revision
 	pendingEpoch    uint64
 	target          kv.Revision
 
-	// These fields let removeHistory resume its work. They hold the next revision to free, the next key version within that revision,
-	// and whether to free its tombstones too.
+	// These fields say where the next call of removeHistory continues: at the revision "next", with the key version number nextVersion
+	// of that revision. withTombstones says whether the revision's tombstones are freed too.
 	next           kv.Revision
 	nextVersion    int
 	withTombstones bool
@@ -84,8 +81,8 @@ func (s *Store) advanceTarget() {
 			c.queued = 0
 			c.pendingEpoch = s.epochs.current.Load()
 		}
-		// Free the revisions below c.pending only when no open view can read them. This is epoch-based reclamation: all views from
-		// c.pendingEpoch or earlier are closed once the epoch has advanced twice.
+		// Views that were opened in c.pendingEpoch or earlier may still read the compacted revisions. Free these revisions only two
+		// epochs later, when all such views are closed (epoch-based reclamation).
 		for s.epochs.current.Load() < c.pendingEpoch+2 {
 			if !s.epochs.advance() {
 				return
@@ -163,15 +160,15 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	return false
 }
 
-// removeSuperseded frees the predecessor of the key version r.
+// removeSuperseded frees the key version that the version r has replaced.
 //
-// Pass final=true if r is older than the compacted revision. A tombstone r without a newer version is then freed too, together with its
-// key.
+// Pass final=true if r is older than the compacted revision. If r is also a tombstone and the key's newest version, the whole key is
+// freed.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 {
-		// Keep the previous version if both versions were written at exactly the compacted revision. A watch can still start at that
-		// revision, and needs both events.
+		// One transaction can write two versions of a key. If it did so at exactly the compacted revision, keep both. A watch can still
+		// start at that revision, and needs both events.
 		stillReadable := !final && s.version(p).mod() == v.mod()
 		if !stillReadable {
 			v.setPrev(0)

@@ -93,8 +93,8 @@ const (
 	// countAttempts is how often Store.count tries to get a consistent result while concurrent
 	// transactions create or delete keys.
 	countAttempts = 64
-	// To count keys at a past revision, Store.count starts from the current count and takes back the later changes. It does so for at
-	// most maxCountCorrection revisions. For older revisions, it calls countOld.
+	// maxCountCorrection limits how many revisions Store.count looks back. It computes a past number of keys as the current number,
+	// minus later creations, plus later deletions. For a revision that is further back, it calls countOld.
 	maxCountCorrection = 1024
 )
 
@@ -130,8 +130,8 @@ type oldCount struct {
 	n        int64
 }
 
-// contains reports whether the cached key count c helps to count the range [key, end) at revision rev. The revision and the range end
-// must be the same as in c. The start key must be inside the range of c. c can be nil.
+// contains reports whether c, a cached count of keys, covers the range [key, end) at revision rev. The range may start later than the
+// range of c, but must have the same end. c can be nil.
 func (c *oldCount) contains(key, end []byte, rev kv.Revision) bool {
 	if c == nil || c.rev != rev {
 		return false

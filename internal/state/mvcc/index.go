@@ -91,8 +91,8 @@ func (x *revisionIndex) dropBelow(s *Store, rev kv.Revision) {
 	}
 }
 
-// entryRefs returns references to the key versions that one revision has written. entry is that revision's element in the revisionIndex. If
-// there is only one version, the result uses the memory of buf.
+// entryRefs decodes an entry of the revisionIndex. Each entry refers to the key versions that one revision has written. A single
+// reference is returned in buf, to avoid an allocation.
 func (s *Store) entryRefs(entry uint64, buf *[1]uint64) []uint64 {
 	switch {
 	case entry == 0:

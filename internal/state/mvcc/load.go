@@ -45,8 +45,8 @@ type loader struct {
 	builder treeBuilder
 	totals  loadTotals
 	subs    []subChange
-	// The versions of one key can span several chunks of the snapshot. This field refers to the current key's oldest version so far, so
-	// that the next chunk can continue from there.
+	// This field is the oldest version of the current key that has been loaded so far. The next chunk of the snapshot can contain
+	// further versions of this key.
 	oldest ref
 }
 
@@ -310,8 +310,8 @@ func (l *loader) addChunk(job *loadChunk) error {
 	return nil
 }
 
-// addContinued loads a key whose versions span two snapshot chunks. The previous chunk had the newer versions; addContinued appends the
-// older ones from the current chunk. The argument is the newest of the versions to append.
+// addContinued links the versions of a key that is split across two snapshot chunks. Versions form a linked list, newest first. The
+// argument is the head of the list in the current chunk. addContinued appends that list to the one from the previous chunk.
 func (l *loader) addContinued(newest ref) error {
 	s := l.s
 	if l.oldest == 0 {
@@ -328,8 +328,7 @@ func (l *loader) addContinued(newest ref) error {
 	return nil
 }
 
-// finish ends the loading of a snapshot: it completes the key tree and the revision index, and makes the state visible to readers. A
-// revision with several changes is indexed through a list of these changes.
+// finish ends the loading of a snapshot. It completes the key tree and the revision index, and makes the state visible to readers.
 func (l *loader) finish() error {
 	s := l.s
 	slices.SortFunc(l.subs, func(a, b subChange) int {

@@ -10,8 +10,8 @@ const (
 	// pageSize is the unit in which memory is allocated from the system and returned to
 	// it. It is the size of a huge page on x86-64, and on arm64 with 4 KiB pages.
 	pageSize = 1 << pageShift
-	// pageShift gives a page the size 2 MiB. This follows from the 40-bit address of a record (see [ref]). 22 bits select the page, and
-	// 18 bits are the offset in units of 8 bytes.
+	// pageShift is log2 of the memory page size, 2 MiB. The size follows from the 40-bit address of a record; see [ref]. 22 bits select
+	// the page. The other 18 bits count units of 8 bytes, and 2^18 * 8 bytes is 2 MiB.
 	pageShift = 21
 	unitShift = 3
 	offBits   = pageShift - unitShift
@@ -23,11 +23,11 @@ const (
 	// Smaller records share pages. With this limit, at most an eighth of a shared page remains
 	// unused.
 	largeRecord = 256 << 10
-	// hugePageThreshold is the store size, in pages, above which the store uses the kernel's huge pages. In a smaller store, they would
-	// waste memory.
+	// hugePageThreshold is the number of memory pages above which the store uses the kernel's huge pages. In a smaller store, huge
+	// pages would waste memory.
 	//
-	// A page becomes a huge page only after it is full; the kernel converts it in the background. Requesting an empty huge page would
-	// block the writer for milliseconds.
+	// Allocating a huge page directly would block the writer for milliseconds. So the store first fills ordinary memory, and then lets
+	// the kernel convert it in the background.
 	hugePageThreshold = 16
 	// The store keeps some freed pages mapped for reuse, to avoid page faults under a steady load.
 	// It keeps at most minSparePages + (number of mapped pages / spareShare) of them.

@@ -139,8 +139,8 @@ func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	found.more = true
 }
 
-// findMany is like [Store.find], but for any number of keys. It can reserve memory for the result only after it has built a list of the
-// keys. That list can itself be large, so the lock s.longList allows only one call at a time.
+// findMany is like [Store.find], but for any number of keys. Only one call runs at a time (s.longList), to limit memory use. This is
+// needed because each call builds a large list of keys before it can reserve memory.
 func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
 	s.longList.Lock()
 	defer s.longList.Unlock()

@@ -133,8 +133,8 @@ type nodeAllocator struct {
 	searchAbove int    // number of free nodes from which on to search for sparse pages
 }
 
-// hasSparsePages reports whether unused tree nodes waste enough memory to justify a search for memory pages to free. They must exceed
-// one page, and a quarter of all node memory. After postponeSearch, the result is false until more nodes become unused.
+// hasSparsePages reports whether it is worth searching for memory pages to free. For this, unused tree nodes must occupy more than one
+// page, and over a quarter of all node memory. [nodeAllocator.postponeSearch] raises this threshold.
 func (b *nodeAllocator) hasSparsePages() bool {
 	free, all := int64(len(b.free))*b.size, b.store.mem.kindBytes[b.kind].Load()
 	if free < pageSize/2 {

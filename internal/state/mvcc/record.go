@@ -157,8 +157,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 		head |= flagSub
 	}
 	size = fixedSize(head) + roundUp8(int64(len(f.value)))
-	// Decide by the maximum header size, so that flagLarge depends only on the value's length. The actual header size can change after
-	// a restore, because snapshots omit some header fields.
+	// flagLarge must depend only on the value's length, so assume the largest possible header. The real header can shrink when a
+	// snapshot is restored, because snapshots omit some of its fields.
 	if roundUp8(int64(len(f.value)))+maxVersionHeader >= largeRecord {
 		head |= flagLarge
 		size += 8
@@ -224,8 +224,8 @@ func writeKey(b *bumpAllocator, key []byte, hash uint32, flags uint64) (ref, key
 	return r, k
 }
 
-// fragment returns the part of key that tree nodes compare: the eight bytes after a
-// prefix, padded with zeros. Different keys can have the same fragment.
+// fragment returns key[prefix:prefix+8] as a number, padded with zeros if the key is shorter. Tree nodes use this number to compare
+// keys. Different keys can have the same fragment.
 func fragment(key []byte, prefix int) uint64 {
 	if len(key) >= prefix+8 {
 		return binary.BigEndian.Uint64(key[prefix:])

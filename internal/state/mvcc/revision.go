@@ -11,10 +11,11 @@ type Change struct {
 	Total int
 }
 
-// RevisionChanges calls yield once for each key that the revision rev changed, in transaction order. It does nothing if rev is at most
-// CompactRevision, or newer than the view.
+// RevisionChanges calls yield once for each key that the revision rev changed, in transaction order. It does nothing if rev <=
+// CompactRevision, or if rev is newer than the view.
 //
-// c is the buffer for each change, and points into the store's memory. Do not modify it, or use it after yield returns.
+// Each change is stored in *c and passed to yield. Its data points into the store's memory: do not modify it, or use it after yield
+// returns.
 func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	if !v.open || rev <= v.compacted || rev > v.rev {
 		return
@@ -22,8 +23,8 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	s := v.store
 	var buf [1]uint64
 	refs := s.entryRefs(s.index.get(rev), &buf)
-	// A transaction can change the same key several times. For such keys, this map gives the position of the last change in refs. It is
-	// indexed by sub-revision: 0 for the transaction's first key, 1 for its second key, and so on.
+	// If the transaction has changed a key several times, only the last change counts. For each such key, this map holds the index of
+	// that change in refs. The map is indexed by the key's number within the transaction (0, 1, ...).
 	var replaced map[int64]int
 	c.Total = 1
 	if len(refs) > 1 {

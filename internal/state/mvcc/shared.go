@@ -19,8 +19,8 @@ type recentEvent struct {
 	event   weak.Pointer[kv.SharedEvent]
 }
 
-// get returns the cached watch event for one version of the key k. c is that version, and r is its reference. On a cache miss, create()
-// builds the event.
+// get returns the cached watch event for the version c of the key k. r is the address of c in the store's memory. On a cache miss,
+// create() builds the event.
 func (t *sharedEvents) get(r ref, k keyRecord, c version, prev bool, create func() kv.Event) *kv.SharedEvent {
 	slot := &t[(uint64(c.mod())+uint64(k.hash()))%uint64(len(t))] // consecutive changes of a key use different slots
 	if e := slot.Load(); e != nil && e.version == r && e.prev == prev {

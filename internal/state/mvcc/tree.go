@@ -331,8 +331,8 @@ func (k *childList) add(n *inner, from, to int) {
 	k.level = n.head >> levelShift & 15
 }
 
-// nodeChange describes the replacement of n adjacent tree nodes by one or two new nodes. If there are two, sep is the separator key
-// between them. live[i] is the number of undeleted keys in nodes[i]. It is unused if a single node replaces a single node.
+// nodeChange describes how n adjacent tree nodes are replaced by one or two new nodes. The field sep is the separator key between two
+// new nodes. The field live counts the undeleted keys in each new node; a one-for-one replacement ignores these counts.
 type nodeChange struct {
 	n     int
 	nodes [2]ref
@@ -340,8 +340,8 @@ type nodeChange struct {
 	live  [2]uint32
 }
 
-// replace replaces c.n adjacent nodes at depth d of path p by the new nodes in c. It splits and
-// merges their ancestors if necessary.
+// replace swaps c.n adjacent tree nodes for the new nodes in c.nodes. The old nodes are at depth d on the root-to-leaf path p. Their
+// ancestors are split or merged as needed.
 func (t *tree) replace(p *path, d int, c nodeChange) {
 	n := c.n
 	nodes := c.nodes

@@ -50,8 +50,8 @@ func (t *tree) moveLeaf(r ref) bool {
 	return true
 }
 
-// moveInner replaces an inner node by a copy. It returns false if the node has only one child,
-// because the search for the node's parent needs a separator key.
+// moveInner moves an inner node of the tree to newly allocated memory. To find the node's parent, it searches the tree for one of the
+// node's separator keys. A node with only one child has no separator key, so moveInner then returns false.
 func (t *tree) moveInner(r ref) bool {
 	n := t.inner(r)
 	if n.count() < 2 {

@@ -40,18 +40,17 @@ func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err e
 	return Replace(fsys, dir)
 }
 
-// markPrefix starts the name of an empty file that marks a directory's data as automatically discarded; see [MarkAutomatic]. The rest
-// of the name is the cluster ID and the member's new ID.
+// markPrefix is the name prefix of an empty marker file. The file shows that the data in its directory was discarded automatically; see
+// [MarkAutomatic]. The cluster ID and the member's new ID follow the prefix.
 const markPrefix = "superseded-"
 
 func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic marks a directory of old data that the member has discarded without an operator. The member may delete a marked
-// directory the next time that it discards data. It never deletes unmarked directories.
-//
-// The arguments after fsys are the directory's path, the cluster ID and the member's new ID.
+// MarkAutomatic allows the later deletion of a data directory that the member has discarded automatically. It creates a marker file in
+// that directory ("aside"). The member may delete marked directories when it next discards data, and never deletes unmarked ones. The
+// parameter "successor" is the member's new ID.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -100,8 +99,10 @@ func copiesOf(fsys vfs.FS, dir string) (paths []string) {
 	return paths
 }
 
-// RemoveCopy deletes a directory that [OlderCopies] has returned, except for files that do not belong to the data of a member. It
-// deletes the marker file last, so that the next start finds the directory again if a crash interrupts the deletion.
+// RemoveCopy deletes a discarded data directory that [OlderCopies] has found. Unrelated files in the directory are kept.
+//
+// OlderCopies recognizes such a directory by a marker file. That file is deleted last, so that the cleanup can be repeated after a
+// crash.
 func RemoveCopy(fsys vfs.FS, aside string) error {
 	names, err := fsys.ReadDir(aside)
 	if err != nil {

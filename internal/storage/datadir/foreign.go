@@ -32,8 +32,8 @@ func CheckForeign(fsys vfs.FS, dir string) error {
 	return nil
 }
 
-// provesUse reports whether an entry with this name shows that Concord has used its directory. A log or snapshots without member.json
-// count, because the start reports them as a member that has lost its identity.
+// provesUse reports whether a file or subdirectory with this name identifies a Concord data directory. "wal" and "snap" count even
+// without member.json. The member then reports at startup that it has lost its identity.
 func provesUse(name string) bool {
 	switch name {
 	case "LOCK", memberfile.Name, memberfile.Name + ".tmp", "wal", "snap", BuildingDir, CompleteDir, InstallingDir:

@@ -47,8 +47,8 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	// Find out whether the disaster recovery has already reset the log. A reset log has no entries after its snapshot. That can also be
-	// true of an ordinary log, so installRecovered checks that the snapshot is in RecoveryDir.
+	// If an interrupted disaster recovery has already reset the log, install the recovered snapshot. A reset log has no entries after
+	// its snapshot. An ordinary log can look the same, so installRecovered also checks that the snapshot is in RecoveryDir.
 	endsAtSnapshot := log.Last != 0 && log.Last == log.Snapshot.Index
 	if endsAtSnapshot {
 		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
@@ -85,8 +85,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if slices.ContainsFunc(snaps.List(), matches) || !slices.ContainsFunc(staged.List(), matches) {
 		return nil
 	}
-	// The recovery has reset the log, but a failed sync may have left that write only in the page cache. A power failure would then
-	// bring back the old log, next to the new snapshot. So open the log, which syncs its last write.
+	// Open the log only to sync its last write, with which the recovery has reset the log. An earlier sync of that write may have
+	// failed. Without this sync, a power failure could leave the old log together with the new snapshot.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return err
@@ -94,8 +94,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	// Move the snapshot out of RecoveryDir last, because this marks the recovery as complete. If it were moved first, a crash could
-	// leave the old cluster's flags in member.json forever.
+	// Clear the outdated flags in member.json, such as LogLost, before moving the snapshot. The move marks the recovery as complete.
+	// With the opposite order, a crash in between would leave the flags set forever.
 	if err := clearOldClusterFlags(fsys, dir); err != nil {
 		return err
 	}

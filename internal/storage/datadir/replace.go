@@ -67,8 +67,8 @@ func isAuxiliary(name string) bool {
 // Replace replaces the data in dir by the data in the subdirectory BuildingDir. It returns the new
 // path of the old data, or "" if there was none. dir must be locked.
 func Replace(fsys vfs.FS, dir string) (aside string, err error) {
-	// Sync the directory with the new data first. The following rename declares this data complete, so the names of its files must
-	// already be durable. The caller has synced the content of the files.
+	// The rename below marks the new data as complete, so that data must be durable first. The caller has synced the files. Sync their
+	// directory too.
 	if err := fsys.SyncDir(filepath.Join(dir, BuildingDir)); err != nil {
 		return "", err
 	}
@@ -115,9 +115,8 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, BuildingDir))
 	}
 	if mustMoveOld {
-		// Move the old data files away, and then rename CompleteDir to record that this step is done. The record is needed after a
-		// crash, because old and new files have the same names. While CompleteDir exists, the data files in dir are old. Afterwards,
-		// they are new.
+		// Move the old data files out of dir, and then rename CompleteDir to InstallingDir. Old and new files have the same names, so
+		// only this rename tells them apart after a crash. Before the rename, the files in dir are old. After the rename, they are new.
 		if err := moveFiles(fsys, dir, filepath.Join(dir, replacedDir), data); err != nil {
 			return "", err
 		}
@@ -231,9 +230,9 @@ func SetAside(fsys vfs.FS, dir string) (string, error) {
 	return aside, errors.Join(err, unlock.Close())
 }
 
-// CheckInterrupted returns an error if dir is missing or empty because a command was interrupted.
-// Only a command of an earlier Concord release can leave this state. Those releases built the data
-// in a directory next to dir, and then renamed that directory to dir.
+// CheckInterrupted detects an unfinished replacement of the data directory by an older Concord release. Those releases wrote the new
+// data to a temporary directory, and then renamed it to dir. CheckInterrupted returns an error if such a directory exists, and dir is
+// missing or empty.
 func CheckInterrupted(fsys vfs.FS, dir string) error {
 	names, err := fsys.ReadDir(dir)
 	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)

@@ -21,16 +21,16 @@ type Branches struct {
 	// Recoveries lists the disaster recoveries that this member's data has gone through, oldest first. Each one rebuilt the cluster
 	// from a single member.
 	Recoveries []Recovery `json:"recoveries,omitempty"`
-	// Others lists former members that still run although a disaster recovery has split them off from this cluster. Each has responded
-	// since the recovery. Such a member shows that two parts of the cluster run independently.
+	// Others lists former members that a disaster recovery has excluded from this cluster, but that have responded since then. They
+	// show that the cluster has split into two independent parts.
 	Others []Other `json:"others,omitempty"`
-	// Discardable allows --rejoin to discard this member's data after a recovery has split the cluster. It is set if the member detects
-	// the split while it runs without --rejoin.
+	// Discardable is true if the next start with --rejoin may discard this member's data. The member sets it on finding that a disaster
+	// recovery has split the cluster in two.
 	//
-	// So the operator must add --rejoin afterwards. An old, forgotten flag cannot decide which part of the cluster loses its data.
+	// It stays false if the member already runs with --rejoin, so that a forgotten flag cannot cause data loss.
 	Discardable bool `json:"discardable,omitempty"`
-	// Keepable is true if the next start may use --keep-data. When a disaster recovery has split the cluster in two, that flag chooses
-	// this member's data. The member sets Keepable when it detects the split, unless it already runs with --keep-data.
+	// Keepable allows --keep-data at the next start. That flag keeps this member's data after a disaster recovery has split the cluster
+	// in two. Keepable is set only if the member detects the split while it runs without the flag.
 	Keepable bool `json:"keepable,omitempty"`
 }
 
@@ -72,10 +72,10 @@ type Other struct {
 	HadLeader bool `json:"had_leader,omitempty"`
 }
 
-// Completed returns the disaster recoveries that have finished. Only the last one in b.Recoveries can be unfinished.
+// Completed returns b.Recoveries, without the last disaster recovery if that one was interrupted.
 //
-// A recovery first records itself, and then removes the other members. If they are not removed, the recovery was interrupted. The
-// callback must report whether the local state lists a member as removed. self is this member's ID.
+// A recovery ends by removing the other members. So it counts as interrupted if they were not removed. The callback must report whether
+// the local state lists a member as removed. self is this member's ID.
 func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recovery {
 	n := len(b.Recoveries)
 	if n == 0 {

@@ -56,8 +56,8 @@ type File struct {
 	// LogLost is set if a message from a leader has proved that the member's log lacks entries that the member had acknowledged. The
 	// flag stays set until the data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
-	// LossIsFinal keeps a member with a lost log from voting after a downgrade. Releases up to 0.4.0 would simply clear LogLost, but
-	// they treat a file with an unknown field as damaged. Save therefore copies LogLost to this field.
+	// LossIsFinal is a copy of LogLost that protects against a downgrade; Save sets it. Releases up to 0.4.0 would clear LogLost, and
+	// let the member vote despite its lost log. They do not know LossIsFinal, so they reject the file as damaged instead.
 	LossIsFinal bool `json:"lost_final,omitempty"`
 	// HealedAt is when the member last discarded damaged data without an operator, in seconds since 1970. Using this field requires
 	// feature level 4.

@@ -52,8 +52,7 @@ func NewReader(f vfs.File, name string) (*Reader, error) {
 	return &Reader{name: name, header: header, totals: t, file: f}, nil
 }
 
-// endsAt reports whether the chunks of a snapshot file end exactly at offset. It computes their end from the header, and from the chunk
-// count and byte count in t.
+// endsAt reports whether the last chunk of a snapshot file ends at the given offset, according to the counts in t and the file header.
 func (t totals) endsAt(offset int64, header fileHeader) bool {
 	// Check t.bytes and t.chunks first, so that the sum below cannot overflow.
 	chunkSize := uint64(header.chunkSize)

@@ -29,8 +29,8 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 		return f, nil, identityErr
 	}
 	if f.Identity != Valid {
-		// member.json is missing or damaged, so try its previous version, which some file systems keep. The member needs the cluster ID
-		// from it to replace its data automatically.
+		// member.json is missing or damaged, so try its previous version, which some file systems keep. This may recover the cluster
+		// ID. Without that ID, the member cannot automatically fetch a fresh copy of the data.
 		f.File, _ = memberfile.LoadPrevious(fsys, dir)
 		f.Used, err = wasUsed(fsys, dir, f.File)
 		if err != nil {

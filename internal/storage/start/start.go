@@ -16,8 +16,8 @@ type Facts struct {
 	// Conflict is true if the member has found that a disaster recovery has split its cluster into independent parts. The file
 	// branches.json records this. If that file is unreadable, Conflict is true too.
 	Conflict bool
-	// Discardable is true if Options.Rejoin may discard the member's data to resolve a conflict with another cluster. The operator must
-	// have turned Rejoin on after the conflict was detected. This rule keeps an old, forgotten setting from discarding data.
+	// Discardable is true if Options.Rejoin may discard the member's data to resolve a conflict with another cluster. This is allowed
+	// only if Rejoin was still off when the conflict was detected. An option that was left on by mistake thus cannot destroy data.
 	Discardable bool
 
 	// The caller of Inspect adds the following facts.
@@ -54,7 +54,7 @@ const (
 	MixedFiles          // any other unusable data, such as files of different members or clusters; it is never healed
 )
 
-// Answer states whether the other members can replace the data of a damaged member.
+// Answer is the cluster's reply when a member with damaged data asks whether it may discard that data and fetch a new copy.
 type Answer uint8
 
 // The answers of the other members.
@@ -92,9 +92,10 @@ const (
 	Refuse Action = iota
 	// Run starts the member with its stored ID and data. If the member is new, it forms or joins a cluster.
 	Run
-	// Wait means that the member must contact the cluster before it can start. In the state [Joining], it waits to be admitted, and
-	// never forms a new cluster. In other states, it asks whether the cluster can replace its data. It then calls [Decide] again, with
-	// the reply in [Facts].Answer.
+	// Wait means that the member must contact the cluster before it can start.
+	//
+	// In the state [Joining], the member waits to be admitted, and never forms a new cluster. In other states, it asks whether it can
+	// get a fresh copy of the data. It stores the reply in [Facts].Answer, and calls [Decide] again.
 	Wait
 	// Discard moves the member's data to another directory. The data directory is then in the state [Joining], with a new member ID.
 	Discard
@@ -223,9 +224,9 @@ func actionFor(s State, f Facts, o Options) Action {
 	return actionAfterLoss(f, o)
 }
 
-// actionAfterLoss decides what a member does after a data loss (LostIdentity, LostLog, LostEntries or Damaged). The member may be
-// allowed to discard its remaining data automatically, and get a new copy from the cluster. It must never just run on, because it may
-// have lost a vote or an acknowledged entry.
+// actionAfterLoss decides what a member does after it has lost data (LostIdentity, LostLog, LostEntries or Damaged). A normal start is
+// never safe, because a vote or an acknowledged entry may be missing. If allowed, the member discards its remaining data, and gets a
+// new copy from the cluster.
 func actionAfterLoss(f Facts, o Options) Action {
 	mayHeal := o.Heal && !o.KeepData && !o.OperatorManaged
 	knowsCluster := f.File.ClusterID != 0

@@ -26,8 +26,8 @@ func (l *Log) Append(batches ...Batch) error {
 	if size == 0 || err != nil {
 		return err
 	}
-	// Keep some sectors of the segment free, so that the log can still be truncated on a full disk. A truncation writes one sector.
-	// Keep more if this write adds entries: before these can be truncated, the log must also record a snapshot.
+	// Reserve sectors so that the log can be truncated even on a full disk. The truncation record needs one sector. New entries can be
+	// truncated only after a snapshot was recorded too, so they need a larger reserve.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
 		spare = 4
@@ -172,8 +172,8 @@ func (l *Log) commitWrite() error {
 	l.mu.Unlock()
 	l.baseMoved = false
 	l.end = endAt(e.segment, e.seq)
-	// The file DIR/end records where the log ends. Update it if this write went to a new or enlarged segment. Without the update, Open
-	// would not notice if this segment were deleted: the log would seem to end in the previous one.
+	// The file DIR/end records where the log ends, so that Open can detect a deleted last segment. Update that file if this write went
+	// to a new or enlarged segment.
 	segmentRecorded := l.recorded.Segment == l.end.Segment && l.recorded.Size == l.end.Size
 	if !segmentRecorded {
 		if err := l.recordEnd(); err != nil {

@@ -1,7 +1,7 @@
 package wal
 
-// writeChecker checks that the records of one write are consistent with the log before them, and converts them to changes of the
-// entry index (the type op).
+// writeChecker checks that the records of one write correctly continue the write-ahead log. It also turns each record into updates
+// ([op]) for the in-memory index of log entries.
 type writeChecker struct {
 	scanner *scanner
 	// The log contains the entries with base < index <= last. Both bounds are updated as each record of the write is checked.
@@ -15,8 +15,8 @@ type writeChecker struct {
 	lowest, highest     uint64 // lowest and highest index in this write
 }
 
-// endEntries appends an operation to ops that sets the last index of the log. It does nothing if no entries were added since its
-// previous call.
+// endEntries finishes a sequence of new log entries: it appends an operation to ops that records the new last index. If there are no
+// new entries since the previous call, it returns ops unchanged.
 func (w *writeChecker) endEntries(ops []op) []op {
 	if w.lastPending {
 		ops = append(ops, op{kind: kindCommit, position: Position{Index: w.last}})

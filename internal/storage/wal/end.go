@@ -35,7 +35,8 @@ func (r endRecord) encode() []byte {
 	return sector
 }
 
-// readEndRecord reads the file "end", which records how far the log reaches at least. It returns nil if the file is missing or invalid.
+// readEndRecord reads the file named "end", which identifies a write that the log must contain. It returns nil if the file is missing
+// or invalid.
 func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
 	path := filepath.Join(dir, endName)
 	file, err := fsys.OpenFile(path, os.O_RDONLY)
@@ -105,8 +106,8 @@ func (f *recovery) checkEnd(record *endRecord) error {
 	return &CorruptError{File: f.segments[i].path, Offset: f.segments[i].used.Load() * sectorSize, Reason: missing}
 }
 
-// checkLength returns an error if the length of a segment file proves that the file was truncated. The file DIR/end also records where
-// the log ends, but some releases do not write it. This check therefore works without that file.
+// checkLength returns an error if the size of a segment file shows that the file was truncated. It does not rely on the file named
+// "end" (see [endRecord]), because some Concord releases do not write that file.
 func (f *recovery) checkLength(seg *segment) error {
 	length, err := seg.file.Size()
 	if err != nil {
@@ -115,9 +116,9 @@ func (f *recovery) checkLength(seg *segment) error {
 	if length < minSegmentSize || length%sectorSize != 0 {
 		return seg.shortened(fmt.Sprintf("no segment has %d bytes", length))
 	}
-	// An intact segment file normally ends with an unused sector, which the code below checks. Skip the check if the segment's first
-	// write may reach the end of the file. This can happen without damage: a very large first write grows the file, and a crash can
-	// restore the old size.
+	// The code below checks that the segment file ends with an unused sector. Skip this check if the first write is incomplete or fills
+	// the file. A very large first write extends the file, and a crash can undo the extension. The unused sector is then missing,
+	// although nothing is damaged.
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1

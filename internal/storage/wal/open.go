@@ -69,11 +69,10 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	return l, nil
 }
 
-// repair syncs the last complete log write, and then removes obsolete files. The order matters: the files may be needed until that
-// write is durable.
+// repair makes the last complete log write durable. Only then does it remove obsolete files, which the log may need until that point.
 //
-// A torn write stays on disk, and the log continues in the next segment. Erasing it would be unsafe: after a failed sync and a power
-// failure, its sectors could reappear and look like damage.
+// After a torn write, the log continues in the next segment. repair does not erase the torn write, because a failed sync and a power
+// failure could undo the erasure. The old sectors would then look like damage.
 func (f *recovery) repair() error {
 	if f.seq > 0 {
 		if err := f.persistLastWrite(); err != nil {

@@ -62,8 +62,8 @@ type preparer struct {
 
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
-	// zeroAt is a fraction of the current segment's size. Filling the next segment with zeros pauses until more than this fraction is
-	// used; see [preparer.throttle].
+	// zeroAt delays filling the next segment with zeros. For example, 0.25 means: continue when more than 25% of the current segment is
+	// used. See [preparer.throttle].
 	zeroAt float64
 }
 
@@ -234,11 +234,11 @@ func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err err
 	return p.publish(f, path, size)
 }
 
-// smallSize returns the size of an emergency segment, by default 1 MiB. The log uses this size if the disk is full and no reserved
-// space is left.
+// smallSize returns the size of an emergency log segment, by default 1 MiB. Such a segment is used if the disk is full and the
+// preallocated space is used up.
 //
-// The log also leaves this much disk space free whenever it allocates a file. File systems with quotas need free space even to
-// overwrite data.
+// The result is also the disk space that each file allocation must leave free. Without free space, a file system with quotas cannot
+// even overwrite data.
 func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize*sectorSize, minSegmentSize)
 }
@@ -285,8 +285,10 @@ func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error
 	return newSegment(head, name, f, size), nil
 }
 
-// writeZeros fills a segment file with zeros. This speeds up later writes, because the disk blocks are then initialized. It stops early
-// if a caller is waiting or the log's writes are large. It never skips zeros that must erase old data (hasOldData).
+// writeZeros fills a segment file with zeros, which makes later log writes faster.
+//
+// It stops early if the log is waiting for the segment, or if log writes are too large to benefit. If hasOldData is true, it fills the
+// whole file anyway, to erase the old data.
 func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 	zeros := make([]byte, min(zeroStep, size))
 	for off := int64(0); off < size; off += int64(len(zeros)) {

@@ -158,9 +158,8 @@ func (f *recovery) readWrites(buf []byte) error {
 	return f.checkTail(buf)
 }
 
-// readFirstWrite reads the first write of the oldest segment, to get the write number and the entry
-// index at which the log starts. It skips segments that contain only an incomplete write.
-// checkComplete later verifies that the log does not need these segments.
+// readFirstWrite finds out where the log starts: the sequence number of its first write, and its first entry index. It skips leading
+// segments that contain only an incomplete write. checkComplete later verifies that the log does not need the skipped segments.
 func (f *recovery) readFirstWrite(buf []byte) error {
 	if f.segments[0].header.number == 1 {
 		f.chainKnown = true // the log starts with write 1 and the chain 0

@@ -63,8 +63,8 @@ func (p *preparer) useReserve() (*segment, error) {
 	return seg, err
 }
 
-// publishReserve turns the file that reserves disk space into a log segment. It first extends the file to its full size, because a
-// crash may have interrupted the allocation. Otherwise, Open would report the segment as shortened.
+// publishReserve turns the file that reserves disk space into a log segment. A crash may have left this file too short, which Open
+// would report as damage. So the file is first extended to its full size.
 func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
 	size := max(p.options.Reserve, minSegmentSize)
 	allocated, err := f.Size()

@@ -35,14 +35,15 @@ type salvage struct {
 
 	logID uint64 // of the first readable segment
 	chain uint64 // after the last intact write
-	// inSync is true if the next entry in the file is known to continue s.entries without a gap. While s.entries is empty, that entry
-	// must follow s.start. Skipping a damaged write, for example, sets inSync to false.
+	// inSync is true while the scan is sure that no log entry is missing before the next one in the file. Skipping a damaged write, for
+	// example, sets it to false.
 	inSync bool
 	// logCommit is the highest commit index found in the undamaged parts of the log.
 	logCommit uint64
 	// committed counts the collected entries that are known to be committed. These are entries[:committed].
 	committed uint64
-	// replacedStart is true while the log conflicts with the start position: its entry at start.Index has a term other than start.Term.
+	// replacedStart is true while the log entry at start.Index has a term other than start.Term. The field "start" is the position
+	// after which entries are salvaged.
 	replacedStart bool
 }
 
@@ -102,7 +103,8 @@ func (s *salvage) readSegment(fs vfs.FS, path string) (err error) {
 	return nil
 }
 
-// readIntactWrite reads the write that starts in a sector, without knowledge of the earlier writes.
+// readIntactWrite decodes the log write that starts at the sector with the given number. It works even if the earlier part of the log
+// has not been read.
 func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 	sector, err := s.sectors.sector(number)
 	if err != nil {
@@ -146,8 +148,8 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 	}
 }
 
-// skipMissingWrites is called when the scan skips damaged or missing writes. Such a write may have replaced any uncommitted entry, so
-// skipMissingWrites forgets what was known about the uncommitted entries.
+// skipMissingWrites records that the scan has skipped a damaged or missing part of the log. Uncommitted entries read so far can no
+// longer be trusted, because the skipped part may have replaced them.
 func (s *salvage) skipMissingWrites() {
 	s.inSync = false
 	if s.logCommit < s.start.Index {
@@ -161,8 +163,8 @@ func (s *salvage) add(r intactRecord) {
 	case r.kind == kindState:
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
-		// Only entries that continue the log from s.start may be recovered. A snapshot record at s.start proves that this log contained
-		// the entry s.start. So accept the next entry, whatever its term.
+		// A snapshot record at s.start proves that this log contained the entry s.start. The next entry therefore continues from
+		// s.start, and can be recovered whatever its term is.
 		if isStart && len(s.entries) == 0 {
 			s.inSync = true
 		}
@@ -181,8 +183,8 @@ func (s *salvage) add(r intactRecord) {
 	}
 }
 
-// addReset handles a log record that says that a snapshot has replaced the log. It drops the collected entries that come after the
-// snapshot or conflict with it. The argument is the snapshot's index and term; it must be after s.start.
+// addReset handles a reset record, which means that a snapshot has replaced the log. It removes from s.entries all entries that follow
+// the snapshot or conflict with it. The argument holds the snapshot's index and term. That index must be greater than s.start.Index.
 func (s *salvage) addReset(at Entry) {
 	count := at.Index - s.start.Index
 	s.inSync = false
@@ -219,8 +221,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// The scan may have skipped a damaged write that replaced the entry before e. Append e only if that is ruled out. It is ruled out
-	// if the previous entry is committed, or has the same term as e.
+	// Append e only if the entry before it is certainly correct. A damaged write, which the scan has skipped, could have overwritten
+	// that entry. This is impossible if that entry is committed, or has the same term as e.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

@@ -30,7 +30,8 @@ func resolve(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// Getwd can return a path with symbolic links. Joining it with "../data" would then name another file than the kernel opens.
+	// Resolve symbolic links before joining the paths. If dir is a link, filepath.Join takes ".." to mean the parent of the link. The
+	// kernel uses the parent of the link's target.
 	dir, err = filepath.EvalSymlinks(dir)
 	return filepath.Join(dir, path), err
 }

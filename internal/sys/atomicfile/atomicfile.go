@@ -82,7 +82,7 @@ func HasName(f *os.File) bool {
 	return err == nil && missing == nil && os.SameFile(opened, named)
 }
 
-// Bytes returns a function for [Write] that writes data.
+// Bytes returns a callback for [Write] that fills the file with the given bytes.
 func Bytes(data []byte) func(*os.File) error {
 	return func(f *os.File) error {
 		_, err := f.Write(data)

@@ -18,11 +18,11 @@ type Options struct {
 	// Grace is the time from SIGTERM to SIGKILL when [Run] terminates the program because the context has ended; 0 means 5 seconds. It
 	// does not apply if the user stops the program with a signal.
 	Grace time.Duration
-	// Deadline is optional. It returns the time by which the child must be killed, even if Grace is not over. It may return a later
-	// time on each call, until Run's context ends.
+	// Deadline, if not nil, returns the time at which the child process is killed, regardless of Grace. It may extend that time until
+	// Run's context ends.
 	//
-	// A helper process, the guard, enforces the deadline even while this process is suspended. If this process is killed, the guard
-	// kills the child and its descendants.
+	// A helper process enforces the deadline, even while this process is suspended. If this process is killed, the helper kills the
+	// child and its descendants.
 	Deadline func() time.Time
 	// WholeGroup makes Run wait for all processes in the program's process group, even after the program has exited normally. Without it,
 	// these background processes keep running after Run has returned.
@@ -35,16 +35,14 @@ type Options struct {
 	// OnRemaining is called if the child has exited, but other processes of its group still run a second later. The default writes a
 	// line to the child's standard error.
 	OnRemaining func()
-	// Interrupted is an optional context that ends when this process receives a signal such as
-	// SIGINT. If this context ends before the program has started, Run does not start the program.
-	// After the program has started, Run forwards signals to it.
+	// Interrupted is an optional context that a signal such as SIGINT cancels. If it is already canceled, Run does not start the child
+	// process. Once the child has started, Run forwards signals to the child instead.
 	Interrupted context.Context
-	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT to the child process. With BeforeStop, the
-	// terminal sends Ctrl-C to the parent process. But once the child reads from the terminal, the child receives Ctrl-C directly.
+	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT to the child process. This includes Ctrl-C, but
+	// only until the child reads from the terminal. After that, Ctrl-C goes directly to the child.
 	BeforeStop func()
-	// OnStopping, if not nil, is called once before Run stops the child's process group at the user's request. Unlike BeforeStop, it is
-	// not limited to SIGINT, SIGTERM and SIGQUIT. Any signal that ends the child counts, if Run has forwarded it or the terminal has
-	// sent it. OnStopping is not called on Windows.
+	// OnStopping, if not nil, is called once before Run stops the child's process group because of a signal from the user. This can be
+	// any signal that ends the child, whether Run has forwarded it or the terminal has sent it. OnStopping is not called on Windows.
 	OnStopping func()
 	// Finish, if not nil, lets the child process finish its work after the first SIGINT or SIGTERM. Run does not forward that signal,
 	// but calls Finish in another goroutine. Finish has no effect unless BeforeStop is set too.

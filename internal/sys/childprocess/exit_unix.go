@@ -50,9 +50,8 @@ func exitBy(s syscall.Signal) {
 // blockedOutputTime is how long stdout or stderr may stay blocked after a signal has interrupted a command. The process then exits.
 const blockedOutputTime = time.Second
 
-// exitIfOutputBlocks keeps a command from hanging in a write after the signal s has interrupted it. If stdout or stderr stays blocked
-// for blockedOutputTime, this process is terminated with s. Time in which a child process runs does not count. The function returns
-// when ctx ends.
+// exitIfOutputBlocks makes sure that the received signal s ends this process, even if nobody reads its output. It exits the process
+// once stdout or stderr has been blocked for blockedOutputTime. It never does so while a child process runs. It returns when ctx ends.
 func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 	ticker := time.NewTicker(blockedOutputTime / 10)
 	defer ticker.Stop()

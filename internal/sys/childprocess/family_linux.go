@@ -41,8 +41,8 @@ func (f *family) adoptOrphans(guarded bool) {
 
 // members returns the child process and its descendants, or false if /proc is not available.
 //
-// It omits zombies, because many containers never reap them. But it includes this process's own zombie children, which are reaped soon.
-// They may have forked during the scan of /proc, so the caller must scan again.
+// Zombies are omitted, because many containers never reap them. The exception is a direct child of this process, which is reaped soon.
+// Listing it makes the caller scan again, and find any process that it forked during this scan.
 func (f *family) members() ([]processInfo, bool) {
 	all, ok := listProcesses()
 	self := os.Getpid()
@@ -79,8 +79,8 @@ func (f *family) allEnded() bool {
 	return ok && len(members) == 0 || !ok && f.groupEmpty()
 }
 
-// hidesSuspension reports whether a process in the child's process group is suspended without wait4(2) reporting it. This happens if
-// the child ignores or catches SIGTTIN. The signal then suspends only the group's other processes, which wait4 does not see.
+// hidesSuspension reports whether SIGTTIN may have suspended a process in the child's process group, but not the child itself. This
+// happens if the child ignores or catches SIGTTIN. wait4(2) cannot detect this case, because it sees only the child.
 func (f *family) hidesSuspension() bool {
 	if program, ok := readProcess(strconv.Itoa(f.group)); !ok || !program.handlesTTIN {
 		return false

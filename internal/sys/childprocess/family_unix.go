@@ -17,8 +17,9 @@ type family struct {
 	// marker is an environment variable (NAME=VALUE) that identifies the child process and its descendants. No other process has it. It
 	// can be empty.
 	marker string
-	// unrelated lists the process groups that do not belong to this family. Any other child of this process counts as an orphan that
-	// was adopted from the family. If the map is nil, children are not counted in this way.
+	// unrelated lists the process groups that are known not to descend from the started program. It helps to find the program's
+	// orphans, which this process adopts. Each child of this process outside these groups counts as such an orphan. A nil map disables
+	// this rule.
 	unrelated map[int]bool
 }
 

@@ -41,10 +41,11 @@ const (
 	guardPrecision = time.Millisecond
 )
 
-// guardArgs is the command line of the guard, the helper process that enforces [Options.Deadline]. It does not contain "concord", so
+// guardArgs is the command line of the guard, the helper process that enforces [Options.Deadline]. It avoids the word "concord", so
 // that 'pkill -f concord' spares the guard.
 //
-// If a test binary that does not call [RunGuard] is started as a guard, it rejects the flag --guard instead of running its tests.
+// The flag --guard protects test binaries that do not call [RunGuard]. If started as a guard, they fail on the unknown flag instead of
+// running their tests again.
 var guardArgs = []string{"lock-guard", "--guard"}
 
 // guardAvailable is true if this executable calls RunGuard.

@@ -26,8 +26,8 @@ type interruption struct {
 	// signal is the signal that has ended ctx, or 0.
 	signal atomic.Int32
 	always chan os.Signal // SIGINT and SIGTERM
-	// A successful send on "idle" proves that no signal is being handled, because await() receives only while it waits for one.
-	// "canceled" is closed after ctx and all its child contexts are canceled.
+	// These channels let [Options.interrupted] wait until any pending signal has been handled. A send on "idle" succeeds only while no
+	// signal is being handled. "canceled" is closed after ctx and all its child contexts are canceled.
 	idle, canceled chan struct{}
 	// This channel receives SIGHUP and SIGQUIT, unless the process ignores these signals. It receives nothing while [ReleaseHangup] is
 	// in effect, or while a child process runs with [Options.Reloads].
@@ -86,9 +86,9 @@ func (i *interruption) await(ctx context.Context) os.Signal {
 	}
 }
 
-// interrupted reports whether a signal has canceled [Options.Interrupted]. It first waits until pending signals are handled.
+// interrupted waits until pending signals are handled, and reports whether a signal has canceled the context [Options.Interrupted].
 //
-// Run can forward only signals that arrive after its call of signal.Notify. Use this method after that call, to detect earlier signals.
+// Call it after signal.Notify. It detects signals that arrived before that call, which [Run] cannot forward to the child process.
 func (o *Options) interrupted() bool {
 	if i := command.Load(); i != nil {
 		idle := i.idle

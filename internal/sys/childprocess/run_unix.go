@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// firstPoll and maxPoll limit the time between two checks whether the descendants have ended.
+	// Run polls until all descendants of the child process have exited. firstPoll and maxPoll are the shortest and the longest polling
+	// interval.
 	firstPoll, maxPoll = time.Millisecond, 100 * time.Millisecond
 	// inspectInterval is how often Run checks whether the child process, or one of its descendants, is waiting to use the terminal.
 	inspectInterval = 500 * time.Millisecond

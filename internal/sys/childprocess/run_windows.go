@@ -90,5 +90,5 @@ func prepareSignals() {}
 // exitBy ends this process with the exit code that shells report for the signal s.
 func exitBy(s syscall.Signal) { os.Exit(128 + int(s)) }
 
-// exitIfOutputBlocks does nothing, because Windows cannot poll a pipe.
+// exitIfOutputBlocks does nothing on Windows, which cannot poll a pipe to detect blocked output.
 func exitIfOutputBlocks(context.Context, syscall.Signal) {}

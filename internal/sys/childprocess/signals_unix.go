@@ -21,8 +21,8 @@ var (
 	suspendSignals = []os.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU}
 )
 
-// prepareSignals installs some of Run's signal handlers permanently, to make Run faster. Installing or removing a handler costs two
-// thread switches. Only signals that Go ignores by default get a permanent handler.
+// prepareSignals makes Run faster by installing some signal handlers once, for the life of the process. Run would otherwise install and
+// remove them, at two thread switches each time. Only signals that Go ignores by default get such a permanent handler.
 func prepareSignals() {
 	signal.Notify(make(chan os.Signal, 1), append(slices.Clone(quietSignals), syscall.SIGCHLD)...)
 }
@@ -102,10 +102,10 @@ func (p *process) forwardEnd(s syscall.Signal) {
 	}
 }
 
-// endRemaining stops the processes that the child process has left running. It is called for a stop signal such as SIGINT. The first
-// call sends them SIGTERM, and a later call also schedules SIGKILL.
+// endRemaining handles a stop signal such as SIGINT by sending SIGTERM to the child's remaining descendants.
 //
-// Calls within remainingTime of the first count as duplicates, because timeout(1) sends its signal twice.
+// A repeated stop signal also schedules SIGKILL, but only once remainingTime has passed. An earlier repeat may be unintended:
+// timeout(1) sends each signal twice.
 func (p *process) endRemaining() {
 	p.setStopping()
 	if time.Since(p.stoppingSince) < remainingTime {
@@ -156,10 +156,10 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	}
 }
 
-// inspectGroup gives the terminal to the child's process group if a process in that group was suspended for using it.
+// inspectGroup gives the terminal to the child's process group if a process in that group is waiting for the terminal.
 //
-// This check needs polling, because the operating system reports only a suspension of the direct child. Some children, such as
-// timeout(1), ignore SIGTTIN and keep running.
+// Such a process is suspended by SIGTTIN. The OS reports this only for the direct child, which may ignore the signal, as timeout(1)
+// does. So this check runs periodically.
 func (p *process) inspectGroup(ctx context.Context) {
 	if !p.foreground && !p.halted && p.terminal.isForeground() && p.hidesSuspension() {
 		p.suspend(ctx, syscall.SIGTTIN)
@@ -178,8 +178,8 @@ func (p *process) suspendSelf(by syscall.Signal) {
 		p.extendGuard()
 		suspendProcess(by, !p.suspending, p.signals)
 	}
-	// Resume the child after a short delay, even if no SIGCONT arrives. Without a shell with job control, this process is not really
-	// suspended, so nobody would send it SIGCONT.
+	// Resume the child after a short delay, even if no SIGCONT arrives. The attempt to suspend this process works only under a shell
+	// with job control. Elsewhere, this process keeps running, and nobody sends SIGCONT.
 	p.resume = time.After(maxPoll)
 }
 

@@ -67,10 +67,11 @@ func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal)
 	}
 	restoreDefault(s)
 	defer catchSuspension(signals)
-	// The process must be suspended before this function returns. So block s, send it to this thread, and unblock it, which delivers it
-	// at once.
+	// Suspend the process before this function returns. To do so, block the signal s, send it to this thread, and unblock it.
+	// Unblocking delivers the signal at once.
 	//
-	// With wholeGroup, this process receives s twice. It is still suspended only once, because SIGCONT discards pending stop signals.
+	// With wholeGroup, this process gets a second s as a member of the group. That is harmless: when the process resumes, SIGCONT
+	// discards pending stop signals.
 	var blocked, before unix.Sigset_t
 	blocked.Val[0] = 1 << (s - 1)
 	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &before)

@@ -34,8 +34,9 @@ func Wrap(l *slog.Logger) *slog.Logger {
 	return slog.New(handler{next: l.Handler(), queue: &queue{root: l.Handler()}})
 }
 
-// Flush waits up to a second until the queue of l is empty. The time that the handler has already spent on its current record counts
-// towards this second, so a blocked handler delays only the first of several calls. Flush does nothing if l has no queue.
+// Flush waits up to one second until the queued log records of l are written. It does nothing if l has no queue.
+//
+// The time limit counts from when the handler began its current record. So if the handler is stuck, repeated calls do not wait again.
 func Flush(l *slog.Logger) {
 	if l == nil {
 		return
@@ -98,7 +99,7 @@ type entry struct {
 	ctx     context.Context
 	handler slog.Handler
 	record  slog.Record
-	// lostAfter is the number of records that directly followed this one, and did not fit into the queue.
+	// lostAfter is the number of log records that were dropped directly after this one, because the queue was full.
 	lostAfter int
 }
 

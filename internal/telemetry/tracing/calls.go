@@ -208,8 +208,8 @@ func spanName(r *http.Request) string {
 	return r.Method + " " + r.URL.Path
 }
 
-// unsampledParent is a dummy trace ID and span ID. It fills the traceparent header that marks a call of the JSON gateway as not
-// sampled.
+// unsampledParent is a dummy trace ID and span ID for the header "traceparent". That header needs both IDs, even if it only says that a
+// call of the JSON gateway must not be traced.
 const unsampledParent = "00000000000000000000000000000001-0000000000000001"
 
 func setGatewayParent(r *http.Request, parent string) {

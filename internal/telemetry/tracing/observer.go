@@ -36,8 +36,8 @@ func unpack(t *observe.Trace) trace.SpanContext {
 	return trace.NewSpanContext(c)
 }
 
-// Observer returns an observer that records the work of a member for sampled calls as spans.
-// Pass it to concord.Observe.
+// Observer returns an observer that creates trace spans for the work inside a member. It covers only sampled calls. Pass it to
+// concord.Observe.
 func (t *Tracer) Observer() observe.Observer {
 	return observe.Observer{Traces: observe.Traces{Traced: t.recordCall, Proposal: t.recordProposal}}
 }

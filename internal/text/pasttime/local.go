@@ -38,8 +38,8 @@ func unloadedZone(tz string) (*time.Location, error) {
 		return time.UTC, nil
 	}
 	if regexp.MustCompile(`^([A-Za-z]{3,}|<[-+0-9A-Za-z]{3,}>)[-+]?\d`).MatchString(tz) {
-		// tz looks like a POSIX rule. Package time evaluates such a rule only at the end of a zone file (RFC 8536), so build
-		// a minimal file. It has no transitions, and one zone with the name "?", which applies if the rule is invalid.
+		// tz looks like a POSIX time zone rule, such as "CET-1". Package time parses such rules only inside a zone file (RFC 8536), so
+		// wrap tz in a minimal file. If the rule is invalid, the file's fallback zone "?" applies.
 		part := "TZif3" + strings.Repeat("\x00", 15+4*4) + "\x00\x00\x00\x01\x00\x00\x00\x02" + "\x00\x00\x00\x00\x00\x00?\x00"
 		zone, err := time.LoadLocationFromTZData(tz, []byte(part+part+"\n"+tz+"\n"))
 		if err == nil && time.Unix(0, 0).In(zone).Format("MST") != "?" {

@@ -259,8 +259,8 @@ func (w *watchers) neverRead(ctx context.Context, i int) error {
 	return err
 }
 
-// change writes changeRate times per second to the cluster c, until ctx ends. It picks random keys among those that w watches. The
-// writes are counted only if the watches are open on this cluster (c == w.c).
+// change puts random watched keys into the cluster c, changeRate times per second, until ctx ends. If c is the cluster that w watches,
+// it counts the puts in w.changed.
 func (w *watchers) change(ctx context.Context, c *servers) error {
 	const putters = 10
 	return runAll(putters, func(i int) error {

@@ -250,8 +250,7 @@ func (p *page) Close() { _ = p.server.Close() }
 
 func (p *page) origin() string { return "http://" + p.listener.Addr().String() }
 
-// show inserts the members' endpoints into the test's web page. The page opens several event streams. The last argument is the index of
-// the endpoint that the last stream tries first.
+// show builds the test's web page, which opens event streams to the given endpoints. The page's last stream begins at endpoints[first].
 func (p *page) show(endpoints []string, first int) {
 	var members []string
 	for _, e := range endpoints {

@@ -74,8 +74,8 @@ func runPage(path string) error {
 	return errors.Join(append(failures, r.awaitServers())...)
 }
 
-// replaces reports whether the program is to overwrite the output that the page shows with the actual output. It does so only with the flag
-// -update, and never if the page omits lines with "...".
+// replaces reports whether an example output in the manual should be overwritten with the command's actual output. This requires the
+// flag -update. An example that omits lines with "..." is never overwritten.
 func replaces(shown []string) bool { return *update && !slices.Contains(shown, omission) }
 
 func display(output string) []string { return displayed(output, os.Getenv("MANUAL_HOME")) }

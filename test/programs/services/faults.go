@@ -74,9 +74,8 @@ func between(rng *rand.Rand, low, high time.Duration) time.Duration {
 	return low + time.Duration(rng.Int64N(int64(high-low)))
 }
 
-// replaceInstances replaces service instances, one at a time, until the given end time. It stops an
-// instance with SIGKILL or SIGTERM, and the instances use two registration methods. Each series of
-// four replacements covers all four combinations.
+// replaceInstances replaces service instances, one at a time, until the given end time. Each round of four replacements tests both stop
+// signals (SIGKILL and SIGTERM) with both ways to register an instance.
 func (t *test) replaceInstances(ctx context.Context, end time.Time, running []*instance) error {
 	rng := rand.New(rand.NewPCG(t.seed, 1))
 	for time.Now().Before(end) {

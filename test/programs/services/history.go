@@ -76,8 +76,8 @@ type result struct {
 	missing  []error // a running instance disappeared
 	failed   []error // a query failed, or its response reported a mass failure
 
-	// These fields record how long a service instance stayed in DNS after a clean exit or a crash. The last two are for measurements
-	// during the failure of a member.
+	// These fields record how long a service instance stayed in DNS after its clean exit or crash. The fields ending in InFault hold
+	// the times measured while a cluster member was failing.
 	cleanExits, crashes, cleanExitsInFault, crashesInFault []time.Duration
 	// The field responses counts the checked responses. The field lagging counts the responses that
 	// contained a stopped instance because the member had not yet caught up after SIGCONT.
@@ -169,8 +169,8 @@ func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *r
 			if slices.Contains(s.addrs, in.addr) {
 				if s.from.After(last) {
 					last, removed = s.from, s.to
-					// The next DNS response is the first without the service instance, so use its time as the time of the removal. Do
-					// not use it if it came much later, because the member had a fault in between.
+					// Take the time of the removal from the next DNS response, which is the first without the service instance. Ignore
+					// that response if it came much later. Such a delay is caused by a fault of the member.
 					if i+1 < len(samples) && samples[i+1].from.Sub(s.to) < cleanLimit {
 						removed = samples[i+1].to
 					}

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// delayedLink is a pair of TAP devices. Each delivers the frames of the other after a delay. It
-// replaces the queueing discipline netem, which some kernels lack.
+// delayedLink simulates network latency. It copies frames between two virtual network devices (TAP) with a delay. Linux's netem could
+// do the same, but some kernels lack it.
 type delayedLink struct {
 	ends    [2]*os.File
 	running sync.WaitGroup

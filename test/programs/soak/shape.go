@@ -55,9 +55,8 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	return all[0], err
 }
 
-// isLongPause reports whether this test would have to wait too long for a leader in the preferred zone. The autopilot delays a
-// leadership transfer to a voter that has often failed as leader. The argument is the autopilot's explanation, taken from the cluster
-// status.
+// isLongPause reports whether the autopilot has postponed a leadership transfer for longer than this test can wait. The autopilot
+// postpones transfers to voters that have often failed as leader. The argument is the autopilot's message in the cluster status.
 func isLongPause(judgement string) bool {
 	_, left, _ := strings.Cut(judgement, "must wait for another ")
 	pause, _ := time.ParseDuration(left)

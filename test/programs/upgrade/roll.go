@@ -104,8 +104,8 @@ func (t *upgradeTest) awaitAdvice(ctx context.Context, m *cluster.Member) error 
 	return nil
 }
 
-// stopWhenAdvised waits until the cluster reports that a member may be stopped for an upgrade (can_replace), and then stops m. It
-// checks that can_replace turns false. This check is skipped if m is now a learner.
+// stopWhenAdvised stops m as soon as the upgrade status says that stopping a member is safe. It then checks that the status forbids
+// stopping a second member, unless m has become a learner.
 func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
 	start := time.Now()
 	if err := t.awaitAdvice(ctx, m); err != nil {

@@ -36,8 +36,8 @@ const (
 	// jsonGrowth is the factor by which the size limit of a JSON request exceeds that of a protobuf request. JSON is larger because
 	// base64 encodes 3 bytes as 4, and numbers grow even more.
 	jsonGrowth = 2
-	// jsonElementsPerOp is how many opening braces and commas a JSON transaction may contain per permitted operation. A range request
-	// with all its fields has 16.
+	// jsonElementsPerOp limits the complexity of a JSON transaction. The number of "{" and "," characters may be at most this value
+	// times the maximum number of operations. A range request with all its fields needs 16.
 	jsonElementsPerOp = 16
 )
 

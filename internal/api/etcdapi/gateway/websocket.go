@@ -32,9 +32,11 @@ const websocketChunk = 4 << 10
 // offering two subprotocols: first this name, then the token.
 const bearer = "Bearer"
 
-// serveWebsocket serves a websocket. The client's messages form the body of a POST request, and
-// each line of the response becomes one message. As in etcd (grpc-websocket-proxy), the token is
-// the second websocket protocol, or a cookie. Programs can also use the header Authorization.
+// serveWebsocket translates a websocket connection into a POST request. The client's messages form the request body, and each response
+// line becomes one message.
+//
+// As in etcd (grpc-websocket-proxy), the client sends its auth token in a cookie, or as "Sec-Websocket-Protocol: Bearer, TOKEN". The
+// Authorization header works too.
 func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	g.websockets.Add(1)
 	defer g.websockets.Done()

@@ -365,7 +365,7 @@ func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, se
 	return batch, waiting, nil
 }
 
-// remove releases the calls whose results are sent. The caller holds s.mu.
+// remove deletes the given answered calls from s.calls, and releases the memory that was reserved for them. The caller holds s.mu.
 func (s *combinedStream) remove(sent []*combinedCall) {
 	var reserved int64
 	for _, c := range sent {

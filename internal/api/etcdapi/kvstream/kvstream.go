@@ -20,8 +20,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// MinStreams is the lowest recommended limit of concurrent streams per connection, for a server that offers KVStream. The open streams
-// of KVStream use up a part of that limit. With a lower limit, other calls might have to wait for a free stream.
+// MinStreams is the recommended minimum for a gRPC server's limit of concurrent streams per connection. The KVStream service keeps
+// several streams open. With a lower limit, other calls might have to wait for a free stream.
 const MinStreams = 256
 
 // Limits applies the limits of the server to the streams.
@@ -158,8 +158,8 @@ func (s *kvStream) answer(decode func(any) error) error {
 	return s.end
 }
 
-// stop waits until the request in progress has finished, and returns the final status of the stream. The status ErrGRPCStopped
-// tells the client that the server has not executed its unanswered request.
+// stop waits for the running request to finish, and returns the stream's final status. The default status is ErrGRPCStopped. It tells
+// the client that any request without a response was not executed.
 func (s *kvStream) stop() error {
 	s.busy.Lock()
 	defer s.busy.Unlock()

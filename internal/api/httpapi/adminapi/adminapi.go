@@ -207,8 +207,8 @@ func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
 	m, err := a.find(ctx, which.Member)
-	// Before reporting "not found", wait until a majority has stored the recent membership changes. This request may be the retry of a
-	// removal. The client then takes "not found" as success, and may destroy the member.
+	// The member may be missing because an earlier attempt of this request has removed it. The client treats "not found" as success,
+	// and may then destroy the member's data. So first wait until a majority has stored the removal.
 	if errors.Is(err, kv.ErrMemberNotFound) && a.caps.AwaitMemberChanges != nil {
 		err = cmp.Or(a.caps.AwaitMemberChanges(ctx), err)
 	}

@@ -25,7 +25,8 @@ type Config struct {
 
 	// OIDC verifies logins through OpenID Connect issuers. It is nil if the member does not support such logins.
 	OIDC *oidc.Service
-	// Exchange returns a login for the JWT of a workload; see [oidc.Service.Exchange]. It fails if authentication is disabled.
+	// Exchange logs in a workload that presents a JWT. If the last argument is a valid login token of the same identity, that login is
+	// extended instead. Exchange fails if authentication is disabled. See [oidc.Service.Exchange].
 	Exchange func(ctx context.Context, jwt, token string) (oidc.Login, error)
 	// Admit rejects a login after too many failed logins from the client's address. The caller passes the result of the
 	// login to done.

@@ -85,8 +85,8 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// stateRevision returns the revision that a request asks for, or 0 if it asks for none. The request can give a revision number or a
-// time. The two string arguments name the query parameters for these. Any earlier parsing error in p is returned too.
+// stateRevision returns the revision that an HTTP request asks for, or 0 if it asks for none. The last two arguments are names of query
+// parameters: one for a revision number, and one for a time. stateRevision also fails if p has recorded an earlier parsing error.
 func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.Revision, error) {
 	number, t := kv.Revision(p.Positive(rev)), p.time(at)
 	if p.Has(rev) && p.Has(at) {

@@ -78,7 +78,8 @@ func (a *api) undoRequest(ctx context.Context, body *wire.UndoRequest) (r histor
 	return r, nil
 }
 
-// withResumption adds advice to the error of a partly completed undo. The advice describes the request that continues the undo.
+// withResumption tells the user how to resume an undo that has failed halfway. It returns err together with the JSON request to send
+// next.
 func withResumption(err error, r *history.UndoRequest, res *history.UndoResult) error {
 	if res.Keys == 0 {
 		return err

@@ -176,9 +176,10 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MS
 
 var errUsedUp = kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token is used up or was revoked"), newToken)
 
-// unusedEntries returns one ID for each remaining use of a join token. The cluster stores each use as an access token with the role
-// root. Access tokens without that role are ignored. Otherwise, a user who may only manage tokens (role concord:auth) could forge a
-// join token.
+// unusedEntries returns one ID for each remaining use of a join token. The cluster stores each remaining use as an access token.
+//
+// Only access tokens with the role root count. This keeps a user with the weaker role concord:auth, who can also create tokens, from
+// forging a join token.
 func (c *Config) unusedEntries(ctx context.Context, token *invitation.Token) (unused []kv.TokenID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()

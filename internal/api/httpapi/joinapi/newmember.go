@@ -84,8 +84,8 @@ func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest, unused []
 	tokens := c.Capabilities.AccessTokens
 	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}
 	own.ID = sha256.Sum256([]byte(own.Name + "\n" + strings.Join(r.PeerAddrs, ",")))
-	// A token's ID is the hash of its secret, so the guessable text hashed above would work as the secret. Flip one bit of the ID to
-	// prevent this.
+	// Nobody must be able to log in with this token. A token's ID is the hash of its secret, so anyone who guesses the text hashed
+	// above would have the secret. After one bit of the ID is flipped, no known secret matches.
 	own.ID[0] ^= 1
 	err = c.asInvitation(ctx, unused, func(ctx context.Context, _ kv.TokenID) error {
 		_, _, err := tokens.CreateToken(ctx, own)

@@ -175,9 +175,8 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// If the comparison fails, force an error by writing with a lease that does not exist. The store saves the result for each
-			// request ID, unless it is an error. If the failed comparison were saved, each retry would get that result instead of
-			// running again.
+			// Make a failed comparison return an error, so that the transaction can be retried with the same request ID. The store
+			// caches normal results by request ID, but not errors. A put with a nonexistent lease causes the error.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)

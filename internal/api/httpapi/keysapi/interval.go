@@ -62,8 +62,8 @@ func (c *combiner) add(ev *kv.Event) {
 	last.KV.Key, last.KV.Value = key, nil
 }
 
-// combine collects the changes of a revision, so that the client receives one event per interval. If no interval is in progress, it
-// sends the changes at once. The caller holds mu.
+// combine buffers the changes of a revision, for a watch that sends at most one event per time interval. If the pause after the last
+// event is already over, combine sends the changes at once. The caller holds mu.
 func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) error {
 	c := ws.combiner
 	if len(events) == 0 && !progress {

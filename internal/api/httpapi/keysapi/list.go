@@ -112,9 +112,8 @@ func (l *list) keys(out *listWriter) error {
 	}
 }
 
-// levels lists keys like the entries of a directory. A key that contains the delimiter after the requested prefix belongs to a group,
-// like a file in a subdirectory. For each group, the method reads only one key, and writes the group's common prefix and its number of
-// keys to out.
+// levels writes the keys to out like a directory listing. For example, with the prefix "a/" and the delimiter "/", the keys "a/b/1" and
+// "a/b/2" become one item: "a/b/" with the count 2. Only one key is read per item.
 func (l *list) levels(out *listWriter) error {
 	end := l.Rest.End
 	for {

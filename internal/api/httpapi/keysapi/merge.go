@@ -8,7 +8,8 @@ import "github.com/concord-kv/concord/kv"
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
 		s.synced = max(s.synced, b.Revision)
-		// Wake the watches of the other key ranges, which may be waiting for this watch to reach their revision.
+		// The events of all key ranges are merged in revision order. So wake the watches of the other ranges: they may be waiting for
+		// this watch to catch up.
 		ws.wake.Broadcast()
 		return ws.deliverPending(true)
 	}
@@ -34,8 +35,9 @@ func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	return true
 }
 
-// deliverPending sends the events of each revision that all watches of the stream have reached. The stream has one watch per key range.
-// If there is nothing to send and the argument is true, it sends a progress event instead. It returns false if the stream has ended.
+// deliverPending sends the buffered events of a stream that watches several key ranges. A revision is sent only after all ranges have
+// reached it. If there is nothing to send and the argument is true, a progress event is sent. The result is false if the stream has
+// ended.
 func (ws *watch) deliverPending(progress bool) bool {
 	for {
 		rev, complete := ws.nextRevision()

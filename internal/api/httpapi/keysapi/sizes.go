@@ -18,8 +18,8 @@ type sizeBudget struct{ keys, bytes int64 }
 
 func (b *sizeBudget) remains() bool { return b.keys > 0 && b.bytes > 0 }
 
-// spend returns the total size of the given keys' values. It subtracts this size and the number of keys from l.budget. The budget
-// limits how much a list request may read just to report sizes.
+// spend returns the total size of the given values. It also deducts the keys and their size from l.budget, which limits how much data
+// one request may read to compute sizes.
 func (l *list) spend(keys ...kv.KeyValue) (size int64) {
 	for i := range keys {
 		size += int64(len(keys[i].Value))

@@ -120,10 +120,10 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	return n
 }
 
-// open starts the event stream. A resumed stream continues after the given revision. The caller holds mu.
+// open starts the event stream. If "resumed" is true, the stream continues after the given revision. The caller holds mu.
 //
-// If "initial" is true, the current keys are sent first in two cases: the stream is new, or it cannot resume because its revision is
-// compacted or in the future.
+// If "initial" is true, a new stream begins with the current keys. So does a resumed stream whose revision is compacted or in the
+// future.
 func (ws *watch) open(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange, initial, resumed bool, after kv.Revision) error {
 	if initial && !resumed {
 		return ws.beginWithState(w, r, ranges)
@@ -339,8 +339,8 @@ func (ws *watch) appendEvent(send httpapi.Parts, out []byte, ev *kv.Event) []byt
 // keyRange is a range of keys, see [kv.Range].
 type keyRange struct{ key, end []byte }
 
-// rangesOf returns the ranges of the parameters key and prefix, in order and without overlaps. Without
-// these parameters, it returns the range of all keys.
+// rangesOf returns the key ranges that the query parameters "key" and "prefix" select. The ranges are sorted and do not overlap.
+// Without these parameters, it returns the range of all keys.
 func rangesOf(p *httpapi.Params) (out []keyRange, err error) {
 	for _, key := range p.All("key") {
 		if key == "" {

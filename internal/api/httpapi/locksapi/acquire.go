@@ -71,11 +71,11 @@ func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wir
 	return renewed(ctx, p, name, h)
 }
 
-// withSeed acquires a lock for an HTTP request that has a request ID. The lease ID is derived from the request ID, so all retries share
-// one lease.
+// withSeed acquires a lock for an HTTP request that can be retried. It derives the lease ID from the request ID (seed), so all retries
+// share one lease.
 //
-// A failed attempt must not revoke this lease, because a retry may be using it. To avoid leaving unused leases behind, the lease is
-// created only if the lock is free.
+// A failed attempt cannot revoke the lease, because a retry may be using it. So withSeed creates the lease only if the lock is free, to
+// avoid unused leases.
 func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
 	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
@@ -110,8 +110,8 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			// It is safe to take over the lock's lease, because no other lock uses it. ctx carries a user's identity, and package coord
-			// never shares leases in that case.
+			// Use the new lock's lease from now on. No other lock uses it, because package coord does not share leases if ctx carries a
+			// user's identity.
 			lease = l.Lease()
 		}
 	}

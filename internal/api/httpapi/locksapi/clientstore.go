@@ -24,8 +24,8 @@ type clientStore struct {
 	// provisional is true if the key of the lock gets a short TTL in addition to its lease while the client waits.
 	// [clientStore.confirm] removes this TTL after the lock is acquired.
 	provisional bool
-	// The field "put" saves the operation with which package coord has written the lock key, without the TTL that clientStore adds. It
-	// is nil before that write.
+	// This field is a copy of the write that created the lock key, but without the short TTL. Repeating the write removes that TTL. The
+	// field is nil before the first write.
 	put    atomic.Pointer[kv.Op]
 	retain atomic.Bool // do not revoke the lease, because the client holds the lock
 }

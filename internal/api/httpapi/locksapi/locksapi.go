@@ -148,9 +148,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// Here, the transaction only checks that the client holds the lock; Revoke below releases it. A retry of this request needs the
-		// saved result of that check. But the store saves only the results of transactions that contain a write. So add a delete that
-		// never runs.
+		// Add a dummy delete that never runs, so that the transaction counts as a write. The store saves the results of writes, to
+		// answer retries. Without a saved result, a retry would fail, because Revoke below has already released the lock.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)

@@ -19,10 +19,10 @@ const (
 	refreshInterval = provisionalTTL / 3
 )
 
-// acquire waits for a lock. If value is not nil, it campaigns in an election instead.
+// acquire waits for the named lock on behalf of an HTTP client. If value is not nil, it campaigns in the named election instead.
 //
-// If s.provisional is true, the client's lock key has a short TTL during the wait, which acquire keeps renewing. The key thus
-// disappears soon if this member fails; see provisionalTTL.
+// If s.provisional is true, the client's key in the wait queue has a short TTL, and acquire keeps renewing it. If this member fails,
+// the key soon expires; see provisionalTTL.
 func (s *clientStore) acquire(ctx context.Context, name string, value *string, options []coord.Option) (*coord.Lock, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var refresher sync.WaitGroup
@@ -43,8 +43,10 @@ func (s *clientStore) acquire(ctx context.Context, name string, value *string, o
 	return coord.Acquire(ctx, s, name, options...)
 }
 
-// refresh renews the short TTL on the lock key of a waiting client. It does nothing if the key is missing or has no TTL any more; see
-// [clientStore.confirm]. This keeps a delayed refresh from putting a TTL on a lock that was acquired in the meantime.
+// refresh keeps a waiting client in the queue of a lock, by renewing the short TTL of the client's key.
+//
+// Once the client holds the lock, [clientStore.confirm] removes that TTL. A late refresh must not bring the TTL back. So refresh skips
+// a key that is missing or has no TTL.
 func (s *clientStore) refresh(ctx context.Context) error {
 	final := s.put.Load()
 	if final == nil {

@@ -60,8 +60,8 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 	j, err := worker.Claim(r.Context(), r.Name, opts...)
 	worker.Wait = wait
 	if j == nil && err == nil && wait > 0 {
-		// Release this request's memory before waiting, to avoid a deadlock. Waiting requests take turns in watching the queue, and the
-		// request ahead of this one may need the memory.
+		// Release this request's memory reservation before waiting for a job. This request may wait behind another one that needs the
+		// memory, which would be a deadlock.
 		r.Store.Release()
 		j, err = w.waitForJob(ctx, worker, r.Name, opts)
 	}
@@ -104,7 +104,8 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 	if r.Params.Flag("interrupted") {
 		if worker, _, err := workerOf(r); err == nil {
 			worker.Store = r.Repeatable()
-			// Ignore permanent errors: if the lease has ended, the worker cannot claim jobs anyway.
+			// Stop this worker from claiming more jobs. Ignore permanent errors, such as an expired lease: without its lease, the
+			// worker cannot claim jobs anyway.
 			if err := worker.StopClaims(r.Context(), r.Name); retry.Temporary(err) {
 				return wire.ChangedQueue{}, err
 			}
@@ -125,8 +126,8 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// Report ErrNoSpace as an unknown outcome, because the job may have changed anyway. If package coord has no space to move a
-		// job, it tries to delay the job instead.
+		// ErrNoSpace does not prove that the job is unchanged, so report the outcome as unknown. If there is no space to move the job
+		// to another key, package coord tries to postpone the job instead.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

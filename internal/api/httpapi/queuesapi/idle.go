@@ -8,9 +8,8 @@ import (
 	"github.com/concord-kv/concord/coord"
 )
 
-// idleWorkers lets HTTP requests that wait for a queue job take turns. On each member, only one request per queue watches for jobs, so
-// a new job does not wake them all. Package coord uses a lock in the store for this purpose. Here, such a lock would cost two writes
-// per request.
+// idleWorkers keeps a new job from waking all HTTP requests that wait on its queue. On each member, these requests take turns, and only
+// one watches the queue. The turns are managed in memory, because a lock in the store would cost two writes per request.
 type idleWorkers struct {
 	mu      sync.Mutex
 	byQueue map[string]*watchTurn

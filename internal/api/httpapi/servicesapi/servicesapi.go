@@ -20,7 +20,7 @@ import (
 
 // Config contains the member that the routes use.
 type Config struct {
-	// Store serves the watches that several event streams share.
+	// Store is used to watch services. Several HTTP event streams can share one such watch.
 	Store kv.Store
 	// Members returns the member list.
 	Members func(context.Context) ([]kv.Member, error)
@@ -217,11 +217,10 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	return out, nil
 }
 
-// checkState rejects a request to register a service instance as down or disabled. A registration cannot set these states, so the
-// instance would get traffic anyway.
+// checkState rejects a request to register a service instance as down or disabled, because a registration cannot set these states.
 //
-// But a client must be able to read an instance and send it back unchanged. So "disabled" is accepted if the instance is already
-// disabled, and "down" is accepted if the instance has a health check.
+// Two exceptions let a client read an instance and send it back unchanged. "disabled" is accepted if the instance is already disabled.
+// "down" is accepted if the instance has a health check.
 func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
 	if in.Disabled {
 		ref := servicekey.Ref{Service: strings.ToLower(in.Service), ID: in.ID}
@@ -243,8 +242,8 @@ func renew(ctx context.Context, s kv.Leaser, lease kv.LeaseID) (ttl time.Duratio
 	return l.TTL, err
 }
 
-// addStoredState adds two facts about a registered instance to out, if the caller may read them: the instance's lease, and whether it
-// is disabled for maintenance. Local reads are sufficient, because the registration has just brought this member up to date.
+// addStoredState sets out.Lease and out.Disabled for a service instance that was just registered. It skips values that the caller may
+// not read. The reads need no quorum, because this member has just applied the registration and is thus up to date.
 func addStoredState(ctx context.Context, s kv.KV, out *wire.Registered) {
 	ref := servicekey.Ref{Service: out.Service, ID: out.ID}
 	if k, err := kv.Get(ctx, s, ref.InstanceKey(), kv.Eventual); err == nil && k.Lease != 0 {

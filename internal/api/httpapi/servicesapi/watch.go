@@ -52,8 +52,8 @@ type encoded struct {
 	hash uint64
 }
 
-// Each update of a service caches its encoded watch events, so that clients with the same query can share them. This cache holds at
-// most maxEncoded events and about maxEncodedBytes bytes.
+// These constants limit a cache of encoded watch events: the number of events, and their approximate size in bytes. Each update of a
+// service has one such cache. It lets clients with the same query share an event.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes returns the approximate size of an event with all instances of a service.
@@ -107,8 +107,8 @@ func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 
 func (f *feed) run(ctx context.Context, store kv.Store, name string) {
 	defer close(f.ended)
-	// All clients of this service share one watch, which needs no quorum. A client can request stronger consistency. Its event stream
-	// then begins with a separate read at that level, and ends if the cluster has no leader.
+	// All HTTP clients that follow this service share one watch with eventual consistency. A client that asks for stronger consistency
+	// first gets the result of a separate read. Its event stream also ends if the cluster has no leader.
 	for s, err := range service.Watch(ctx, store, name, kv.Eventual) {
 		f.mu.Lock()
 		close(f.current.replaced)

@@ -30,7 +30,7 @@ type Request struct {
 	// Prune deletes the keys that are no longer in Entries. It affects only keys that were created by an earlier request with the same
 	// Name and Prefix. A key stays if another client has changed it since, or if another configuration contains it.
 	Prune bool
-	// Adopt takes ownership of existing keys: all keys in the field Entries count as created by this configuration.
+	// Adopt makes this configuration the owner of all keys in [Request.Entries], including keys that another client has created.
 	Adopt bool
 }
 
@@ -57,8 +57,8 @@ type Plan struct {
 	Adopted []string
 	// TakenOver contains the keys that this configuration did not create, but now owns because [Request.Adopt] is set.
 	TakenOver []string
-	// Released lists the keys that this configuration no longer contains, but another configuration still does. [Request.Prune] does
-	// not delete them.
+	// Released lists the keys that were removed from this configuration, but are still part of another configuration. They stay in the
+	// store even with [Request.Prune].
 	Released []string
 	// NoRecord is true if it is unknown which keys this configuration has created earlier. The store has a list of them, but the caller
 	// may not read it.
@@ -66,8 +66,8 @@ type Plan struct {
 	// NoOtherRecords is true if the plan deletes keys without knowing whether other configurations still use them. This happens if the
 	// caller may not read which keys those configurations own.
 	NoOtherRecords bool
-	// SchemaLacksKey is true if the plan replaces a schema, but the key that should store the old schema does not exist. Package
-	// schemakey describes these keys.
+	// SchemaLacksKey is true if the plan replaces a schema that is not yet stored as a key; see package schemakey. Without that key, an
+	// undo cannot restore the old schema.
 	SchemaLacksKey bool
 
 	adopt bool
@@ -165,8 +165,8 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	listed := p.record.keys[key]
-	// The key was removed from this configuration earlier, and has now been added again. Drop its outdated ownership entry, and treat
-	// the key as if it belonged to another configuration.
+	// This configuration gave up the key earlier, but now contains it again. Delete the outdated record of ownership. The code below
+	// then treats the key like any other that this configuration does not own.
 	if listed.Released {
 		delete(p.record.keys, key)
 	}
@@ -210,7 +210,8 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 	return nil
 }
 
-// prune adds deletions to the plan for the keys that the configuration created but no longer has.
+// prune plans the deletion of obsolete keys. A key is obsolete if an earlier version of this configuration created it, but the current
+// version does not contain it.
 func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error {
 	keys := slices.DeleteFunc(p.record.sorted(), func(key string) bool { return wanted[key] || !p.record.hasPrefix(key) })
 	current, err := kv.GetKeys(ctx, s, 0, keys...)
@@ -220,8 +221,8 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	for i, key := range keys {
 		found, own := current.KVs[i], p.record.keys[key]
 		wroteLast := own.Version == applyrecord.VersionOf(found)
-		// Remove the key from this configuration's list of keys in two cases. Either the key no longer exists. Or the configuration no
-		// longer owns it ([applyrecord.Entry.Released]), and another client has overwritten it.
+		// Stop tracking the key if it was deleted. Also stop if this configuration has given up the key ([applyrecord.Entry.Released])
+		// and another client has overwritten it.
 		if found == nil || own.Released && !wroteLast {
 			delete(p.record.keys, key)
 			continue
@@ -251,11 +252,10 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	return nil
 }
 
-// DeleteAsRanges makes the plan's deletions under prefix bypass schema checks. It turns each into a range deletion of one key, which
-// members do not check. The caller must have validated the resulting configuration.
+// DeleteAsRanges exempts the plan's deletes under prefix from schema checks. It turns them into range deletes, which members do not
+// check. The caller must have validated the resulting configuration.
 //
-// For example, "tls" may be optional, but require "tls/cert". Removing all of "tls" is then valid, but a plain deletion of "tls/cert"
-// is rejected.
+// This allows removing an optional section such as "tls". Members would otherwise refuse to delete its required key "tls/cert".
 func (p *Plan) DeleteAsRanges(prefix string) {
 	for i := range p.ops {
 		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
@@ -264,9 +264,9 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
-// DependOn makes [Plan.Commit] fail with [ErrOutdated] if a key under prefix was created after [New]. Commit also fails if one of the
-// named keys was deleted; the names are relative to prefix. If the boolean argument is true, Commit fails after any put under prefix
-// too.
+// DependOn makes [Plan.Commit] fail with [ErrOutdated] if the keys under prefix have changed since the plan was made. A change is the
+// creation of any key, or the deletion of a key prefix+name for one of the given names. If the last argument is true, overwriting any
+// key is a change too.
 func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
 	all.Number = int64(p.revision) + 1
@@ -320,8 +320,8 @@ func (p *Plan) onlyDeletes() bool {
 	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
 }
 
-// CheckSpace returns an error if the store is out of space for puts. It changes no key. It sends one put of the plan with a condition
-// that is never true, so that the store makes the same decision as for [Plan.Commit].
+// CheckSpace returns an error if the store is too full for the puts of [Plan.Commit]. As a test, it sends one put in a transaction
+// whose condition is never true. So no key is changed.
 func (p *Plan) CheckSpace(ctx context.Context, s kv.KV) error {
 	if p.onlyDeletes() {
 		return nil
@@ -388,8 +388,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// The key is missing, perhaps because an undo has deleted it. The revision of the deletion is unknown. As an estimate, use the
-		// revision at which the list of this configuration's keys last changed.
+		// If the key is missing, an undo may have deleted it, at an unknown revision. Estimate that revision by the last change of
+		// p.record, the stored list of the keys that 'concord apply' manages.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

@@ -21,7 +21,8 @@ type record struct {
 	// prefix is the key prefix of the [Request] that is being applied. This record can also list keys under other prefixes, because all
 	// requests with the same [Request.Name] share one record.
 	prefix string
-	// moved is true if a key now belongs to another configuration or prefix. The list of owned keys must then be stored again.
+	// moved forces this list of owned keys to be saved, even if no key is written. It is set, for example, when a key passes from one
+	// configuration to another.
 	moved bool
 }
 
@@ -41,15 +42,15 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 	return r, err
 }
 
-// hasPrefix reports whether 'concord apply' used exactly the prefix r.prefix when it wrote the key. If that is unknown, it only checks
-// that the key starts with r.prefix.
+// hasPrefix reports whether 'concord apply' wrote the key with exactly the prefix r.prefix. For example, a key applied under "app/db/"
+// does not match "app/". If the prefix was not recorded, any key that starts with r.prefix matches.
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
 }
 
-// claim reports whether the key still belongs to the configuration that is being applied. A key that someone has deleted and created
-// again does not. If the result is true, claim also saves r.prefix as the key's prefix.
+// claim reports whether the configuration that is being applied still owns the key. Ownership is lost if someone has deleted and
+// recreated the key. For an owned key, claim records that it is now applied under r.prefix.
 func (r *record) claim(key string, current *kv.KeyValue) bool {
 	e := r.keys[key]
 	if e.Created != current.CreateRevision {
@@ -60,8 +61,8 @@ func (r *record) claim(key string, current *kv.KeyValue) bool {
 	return true
 }
 
-// written records whether the configuration owns a key that 'concord apply' will write. The argument "before" is the state of the key
-// before that write, or nil for a new key.
+// written updates the list of owned keys for a key that 'concord apply' is about to write. It adds the key if "owned" is true, and
+// removes it otherwise. "before" is the key's current state, or nil for a new key.
 func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	if owned {
 		created := applyrecord.Version{Created: applyrecord.VersionOf(before).Created}
@@ -89,8 +90,8 @@ func (r *record) op() kv.Op {
 	return applyrecord.Op([]byte(r.key), entries)
 }
 
-// describes reports whether one of the entries has the current create and modification revisions of the key k. If so, nobody has
-// changed the key since the configuration of that entry wrote it.
+// describes reports whether the key k is unchanged since 'concord apply' wrote it. That is the case if one of the entries records k's
+// current create and modification revisions.
 func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
 }
@@ -103,8 +104,8 @@ type otherRecords struct {
 	denied bool // the caller has no permission for all records
 }
 
-// entries finds out which other configurations own the given key. 'concord apply' stores a list of owned keys for each configuration.
-// The result has the key's entry from each list that contains it.
+// entries finds out whether 'concord apply' also manages the given key for other configurations. It returns one entry for each such
+// configuration.
 func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.Entry, error) {
 	if o.keys != nil {
 		return o.keys[key], nil

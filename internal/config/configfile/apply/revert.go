@@ -16,8 +16,8 @@ import (
 // The methods in this file examine or revert a plan after its commit. Their parameter written is the revision of the commit.
 // They work without the history.
 
-// Versions returns, for each configuration key, the revision at which it got its final state. The first map has the keys that the plan
-// changes, and the second has all others. The argument is the revision that [Plan.Commit] has returned.
+// Versions returns the revision of the last write to each configuration key, as of the commit of p. The first map has the keys that p
+// changes, and the second has all others. Pass the revision that [Plan.Commit] has returned.
 func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
 	changed, unchanged = map[string]kv.Revision{}, map[string]kv.Revision{}
 	for _, c := range p.Changes {
@@ -70,8 +70,8 @@ func (p *Plan) readChanged(ctx context.Context, s kv.KV, written kv.Revision) (m
 	return current, err
 }
 
-// Revert undoes a committed plan in one transaction. It restores the old values of the keys, and the list of keys that the
-// configuration owns. It changes nothing if another client has written one of the keys since the commit.
+// Revert undoes the committed plan p in one transaction. It restores the old values, and also the stored list of keys that belong to
+// the configuration. If another client has since written one of the changed keys, Revert changes nothing.
 func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Revision, error) {
 	current, err := p.readChanged(ctx, s, written)
 	record := p.record

@@ -16,8 +16,8 @@ type Action struct {
 	// Promote lists the learners that become voters, and Demote the voters that become learners. Remove lists
 	// the members that leave the cluster.
 	Promote, Demote, Remove []kv.MemberID
-	// Superseded is true if the members to remove have already rejoined under new IDs, so that only their old IDs are removed. If it is
-	// false, these members are offline, and will rejoin when they return.
+	// Superseded says why the members in the field Remove are removed. If true, they have already rejoined under new IDs. If false,
+	// they are offline, and will rejoin when they return.
 	Superseded bool
 	// Leader is the target of a leadership transfer, or 0. If it is set, the fields Promote, Demote and Remove are empty.
 	Leader kv.MemberID
@@ -369,11 +369,11 @@ func (c *cluster) demotedAdvice() string {
 	return ""
 }
 
-// removeDeadLearner returns an action that removes a dead learner, or nil. A learner is removed if a running member has taken its name,
-// or after RemoveAfter without contact.
+// removeDeadLearner returns an action that removes a dead learner, or nil. The learner must have been silent for c.RemoveAfter, or a
+// running member must have taken its name. Learners that never started are kept.
 //
-// A learner that never started is kept. RemoveAfter also does not apply if an operator has demoted the learner. It would rejoin as a
-// new member, and could be promoted again.
+// Silence alone never removes a learner that an operator has demoted. After a removal, that learner could rejoin as a new member and
+// become a voter again.
 func (c *cluster) removeDeadLearner(d *Decision) *Action {
 	var dead []*Member
 	for _, m := range c.learners {

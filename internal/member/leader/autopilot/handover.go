@@ -29,13 +29,13 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// The voter m wants to stop, but must wait while a learner could still replace it. Learners with a high latency normally do not
-	// count. They do count if the quorum is at risk, because early latency measurements can be too high.
+	// The voter m must keep running while a suitable learner could take over its vote. If the quorum is at risk, also wait for a
+	// learner with a high latency. Its first latency measurements may have been too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
-// HasMajority reports whether a majority of the voters can still commit entries when the announced stops have happened. A voter that
-// wants to leave counts, because it keeps running until its removal.
+// HasMajority reports whether a quorum will remain after the members that have announced a shutdown have stopped. A voter that has
+// asked to be removed counts as available, because it keeps running until its removal.
 func (v *View) HasMajority() bool {
 	voters := newCluster(v).voters
 	remaining := 0
@@ -57,10 +57,11 @@ func (c *cluster) heirs(voter *Member) []*Member {
 	return slices.DeleteFunc(slices.Clone(c.learners), func(m *Member) bool { return !c.isHeir(m, voter) })
 }
 
-// mayPromoteBeforeLeave reports whether to promote a learner now, to replace a voter that is leaving.
+// mayPromoteBeforeLeave reports whether to promote a learner now, to replace a voter that is leaving. This is needed only below feature
+// level 3, where voters cannot be demoted.
 //
-// Below feature level 3, voters cannot be demoted, so this takes two steps. The promotion comes first (3 voters become 4), and then the
-// old voter removes itself. An even number of voters thus means that the promotion is done.
+// For example, the promotion turns 3 voters into 4, and then the old voter removes itself. So if the number of voters is even, the
+// promotion has already happened.
 func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
 	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
 	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1
@@ -91,10 +92,10 @@ func (c *cluster) losesMajority() bool {
 	return staying < quorum(len(c.voters))
 }
 
-// suits reports whether a learner (heir) should replace the voter. Any learner may replace a voter that leaves permanently.
+// suits reports whether the learner "heir" is a good replacement for the given voter. If the voter leaves permanently, any learner is.
 //
-// A voter that only stops usually returns soon, so two conditions apply. The learner's network latency must not be much higher than
-// that of the voters. The voters must also stay as evenly spread over the zones, unless the cluster would otherwise lose its majority.
+// A stopping voter usually returns soon, so the rules are stricter. The learner's latency must not be much above that of the voters.
+// The swap must not worsen the spread of voters over zones, unless it saves the quorum.
 func (c *cluster) suits(heir, voter *Member) bool {
 	if voter.Departure == replica.Leaving {
 		return true

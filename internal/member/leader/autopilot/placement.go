@@ -192,8 +192,10 @@ func (v *View) bestLeader(voters []*Member) *Member {
 	return slices.MaxFunc(voters, func(a, b *Member) int { return standing(a).Compare(standing(b)) })
 }
 
-// Rank rates a voter as the next leader; lower is better. See [replica.Standing.Rank]. Voters in the preferred zone come first. A
-// shorter round trip to the current leader breaks ties. In v.Members, only the fields Member and RoundTrip must be set.
+// Rank rates a voter as a candidate for leader; lower is better. Voters in the preferred zone rank best. Ties go to the voter with the
+// shortest round trip to the current leader. See [replica.Standing.Rank].
+//
+// Rank reads only the fields Member and RoundTrip of each element of v.Members.
 func (v *View) Rank(id kv.MemberID) int {
 	const maxDistance = 1000
 	m := cmp.Or(v.find(id), &Member{})

@@ -134,10 +134,10 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// follow runs periodically on a follower. It discards the state of the data hash comparisons, which only a leader makes.
+// follow runs periodically on a follower. It resets the comparison of state hashes, which only a leader makes.
 //
-// It keeps c.disputedAt until an alarm records the mismatch. That field means that no majority agreed on a hash, so this member's data
-// may be wrong. Without it, the member could be elected again and send wrong data to others.
+// If this member, as the leader, found no majority for any hash, its data may be wrong. It remembers this in c.disputedAt until an
+// alarm records the mismatch. Otherwise, it could spread the wrong data after being elected again.
 func (c *Checker) follow() {
 	c.indexes = nil
 	c.noMajority = 0
@@ -183,11 +183,11 @@ func (c *Checker) check(ctx context.Context) {
 	}
 }
 
-// checkMembersAhead quarantines each member whose applied index is beyond the cluster's commit index. Such a member has writes that the
-// majority has lost.
+// checkMembersAhead quarantines each member that has applied entries beyond the cluster's commit index. The majority has lost these
+// entries.
 //
-// The other checks are not enough. State hashes can be compared only once the cluster reaches that index. Terms can look equal, because
-// the majority may have used the same term again.
+// Comparing state hashes would reveal the loss only when the cluster reaches the same index again. Comparing terms may never reveal it,
+// because the majority can reuse a term number.
 func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes) {
 	applied := c.cfg.Cluster.LastApplied()
 	ahead := slices.DeleteFunc(slices.Clone(members), func(m kv.Member) bool { return responses[m.ID].LastApplied <= applied })
@@ -216,11 +216,9 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 }
 
-// trackAlarms keeps old state hashes from clearing a data mismatch alarm. Hashes from before the mismatch still match, so they prove
-// nothing.
-//
-// The exact index of the mismatch is unknown, because an earlier leader may have raised the alarm. So only hashes at or after the
-// current applied index may clear a new alarm. c.clearFrom stores that index.
+// trackAlarms stores the current applied index in c.clearFrom for each new alarm. Only matching state hashes at this index or later may
+// clear the alarm. Older hashes could be from before the members' data diverged. The exact index of the divergence is unknown if an
+// earlier leader has raised the alarm.
 func (c *Checker) trackAlarms() {
 	alarms := c.cfg.Cluster.Alarms()
 	applied := c.cfg.Cluster.LastApplied() // after the alarms, so that it includes their entries
@@ -232,14 +230,16 @@ func (c *Checker) trackAlarms() {
 	}
 }
 
-// FoundNoMajority reports whether the state hashes disagree at some log index, and no hash has a majority. It becomes true at once,
-// whereas the [NoMajorityAlarm] needs several such comparisons. It becomes false when a majority agrees at that index or a later one.
+// FoundNoMajority reports whether the members' state hashes differed at some log index, with no majority for any hash. One such
+// comparison is enough, whereas the [NoMajorityAlarm] needs several. The result is false again once a majority agrees at that index or
+// a later one.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
-// trackDispute updates c.disputedAt, which records that no majority agrees on the state hash.
+// trackDispute records in c.disputedAt whether the voters lack a majority with the same state hash. During such a dispute, the leader
+// sends no snapshots.
 //
-// Do not call it for an old log index, as in checkSlowMember. Few members still have a hash for an old index, so there would seem to be
-// no majority. The leader would then refuse to send the snapshot that the slow member needs.
+// Call it only for a recent log index. Few members still have hashes for an old index, which would look like a dispute. A slow member
+// would then not get the snapshot that it needs.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -262,9 +262,8 @@ func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	}
 }
 
-// checkSlowMember verifies the state hash of a member that has not yet reached the log index of the regular comparison. It compares
-// hashes at that member's last applied index instead. To bound the number of requests, each call checks only one such member, in
-// round-robin order.
+// checkSlowMember verifies the data of a member that lags too far behind for the regular hash comparison. It compares the state hashes
+// at older log indexes, which that member has applied. To limit the requests, each call checks only one lagging member, in turn.
 func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, compared kv.Index) {
 	var slow []kv.MemberID
 	var responding []kv.Member
@@ -311,8 +310,8 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 	for _, id := range result.Matching {
 		c.clearAlarm(ctx, MismatchAlarm(id), index)
 	}
-	// NoMajorityAlarm keeps all members from serving data. Before clearing it, each member with a wrong data hash must have its own
-	// alarm. Otherwise such a member could serve wrong data.
+	// NoMajorityAlarm blocks all members from serving data. Clear it only after each member with wrong data is blocked by its own
+	// alarm.
 	if len(result.Matching) > 0 && allRaised {
 		c.clearAlarm(ctx, NoMajorityAlarm(), index)
 	}
@@ -325,15 +324,15 @@ func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
 	c.cfg.Cluster.Quarantine(ctx, m, index)
 }
 
-// raiseAlarm raises an alarm, even if it is already active. It resets the alarm's entry in c.clearFrom, so that state hashes from
-// before this call cannot clear the alarm; see trackAlarms.
+// raiseAlarm raises an alarm about differing state hashes, even if the alarm is already active. Afterwards, only a match of newer
+// hashes can clear the alarm; see trackAlarms.
 func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
 	delete(c.clearFrom, a)
 	c.setAlarm(ctx, a, true)
 }
 
-// clearAlarm clears an alarm because the members had equal state hashes at the given log index. It does nothing if that index is below
-// c.clearFrom[a], because the states may have diverged after it.
+// clearAlarm clears a data mismatch alarm after the members' state hashes were equal at the given log index. It does nothing if the
+// index is below c.clearFrom[a]. Such old hashes may date from before the mismatch.
 func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
 	from, known := c.clearFrom[a]
 	if known && matched >= from {
@@ -403,9 +402,8 @@ func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.I
 	return applied[max(0, len(applied)-majority)]
 }
 
-// indexesUpTo returns up to two log indexes at which to compare state hashes, in ascending order. One is the given index. The other is
-// that index rounded down to a multiple of HashInterval. It serves as a fallback, because members keep the hashes at such indexes
-// longer.
+// indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. They are the given index and, as a
+// fallback, that index rounded down to a multiple of HashInterval. Members keep the hashes at these multiples longer.
 func indexesUpTo(last kv.Index) []kv.Index {
 	retained := last / HashInterval * HashInterval
 	switch {

@@ -40,10 +40,10 @@ type Deadlines interface {
 	// command is valid only in the given term. The argument max limits the leases and the keys separately. The boolean is true if
 	// another command may be needed.
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
-	// TimeCommand returns a command that only records the cluster time in the log. The command is valid only in the given term.
+	// TimeCommand returns a command that only writes the cluster time to the log. The command is valid only in the given term.
 	//
-	// The result is nil if no command is needed. Either no lease or key can expire, or the last applied entry is not older than the
-	// given time.
+	// The result is nil if the last applied entry already has the given time or a later one. It is also nil if no expiry of a lease,
+	// key or token needs a newer time.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 

@@ -26,8 +26,8 @@ func ResetSignals() {
 	}
 }
 
-// OpenTerminal returns both ends of a new pseudo-terminal. The test types on keyboard and reads the output
-// from it; closing keyboard closes the terminal. A process uses tty.
+// OpenTerminal returns the master end and the slave end of a new pseudo-terminal. The test writes input to the master, and reads output
+// from it. The tested process uses the slave. Closing the master closes the terminal.
 func OpenTerminal(t testing.TB) (keyboard, tty *os.File) {
 	t.Helper()
 	ResetSignals()
