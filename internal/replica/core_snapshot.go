@@ -225,6 +225,11 @@ func (c *Core) offerSnapshot() {
 	if m == nil {
 		return
 	}
+	// This member may have the only copy of the writes that the leader lacks. The snapshot would replace them.
+	if c.state.LostIndex != 0 {
+		c.snapshots.offered = nil
+		return
+	}
 	if c.state.Paused {
 		c.offerWhilePaused(m)
 		return

@@ -1,6 +1,9 @@
 package replica
 
-import "testing"
+import (
+	"errors"
+	"testing"
+)
 
 // The other voters have returned to old copies of their disks, and this member has removed the entries that differ.
 func TestLostWritesInRemovedEntries(t *testing.T) {
@@ -49,5 +52,23 @@ func TestNoResponseToEntriesThatContradictCommittedOnes(t *testing.T) {
 	}
 	if responds(common) {
 		t.Error("the member acknowledges the next probe of that leader, which has no entries")
+	}
+}
+
+// The log and the state of this member may be the only copy of the writes that the leader lacks.
+func TestSnapshotDoesNotReplaceLostWrites(t *testing.T) {
+	t.Parallel()
+	c, _, received := twoSnapshots(t)
+	c.state.LostIndex = 2
+	c.Step(received)
+	if writes := c.Take().Writes; len(writes) != 0 {
+		t.Errorf("the member installs the snapshot: %+v", writes)
+	}
+
+	// The next start would install a stored snapshot.
+	r := new(Replica)
+	r.state.Store(&c.state)
+	if err := r.ReceiveStream(2, nil, nil); !errors.Is(err, errKeepsLostWrites) {
+		t.Errorf("got error %v, want %v", err, errKeepsLostWrites)
 	}
 }

@@ -92,9 +92,14 @@ func (r *Replica) Receiving() (received, size int64, active bool) {
 	return in.received.Load(), in.size, true
 }
 
+var errKeepsLostWrites = errors.New("replica: this member refuses snapshots, because it has committed entries that the leader lacks")
+
 // ReceiveStream stores a snapshot from another member. When it returns nil, the
 // snapshot is durable. Only one snapshot is received at a time.
 func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) error {
+	if r.state.Load().LostIndex != 0 {
+		return errKeepsLostWrites
+	}
 	announced := announcedSizes(header)
 	if err := r.checkSnapshotSize(announced); err != nil {
 		return err
