@@ -20,16 +20,7 @@ import (
 // bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it exists
 // already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
-	// A rejoining member joins directly. So does a member that never votes or has discarded its data, if it has a list of peers.
-	// Without that list, it runs the bootstrap protocol, but only to find the cluster. None of these members may form a new cluster.
-	rejoins := n.cfg.Rejoin || len(id.RejoinAt) > 0
-	onlyJoins := n.cfg.NeverVote || id.JoinOnly
-	joinsListedPeers := onlyJoins && n.cfg.Peers != nil
-	joinsDirectly := rejoins || joinsListedPeers
-	// A former member of a named cluster always answers bootstrap queries. Otherwise, a new process could form an empty cluster while
-	// the old one is stopped, and this member would join the empty one.
-	wasInNamedCluster := id.JoinOnly && n.cfg.Cluster.Name != ""
-	if joinsDirectly && !wasInNamedCluster {
+	if n.joinsDirectly(id) {
 		return n.join(ctx, id)
 	}
 	store := &bootstrapStore{node: n, file: id}
@@ -37,12 +28,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 	if err != nil {
 		return id, err
 	}
-	if joinsDirectly {
-		if n.cfg.OnWaiting != nil {
-			n.cfg.OnWaiting("waiting for a member of the existing cluster")
-		}
-		return n.join(ctx, id)
-	}
+	b.AddAddrs(id.RejoinAt...)
 	cluster, err := b.Run(ctx)
 	var exists *bootstrap.ClusterExistsError
 	if errors.As(err, &exists) {
@@ -69,6 +55,21 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 	n.discovery.setCluster(id.ClusterID)
 	n.log.Info("cluster formed", "cluster", kv.ClusterID(id.ClusterID), "members", len(cluster.Members))
 	return id, nil
+}
+
+// joinsDirectly reports whether this member skips the bootstrap protocol, because it must not form a cluster. Some members that must
+// not form one still run the protocol, but only to find their cluster; see newBootstrapper.
+func (n *Node) joinsDirectly(id memberfile.File) bool {
+	// The protocol tells new processes that this member's cluster exists, even while that cluster is stopped. Otherwise, they could
+	// form an empty cluster with the same name, which this member would join.
+	wasInNamedCluster := id.JoinOnly && n.cfg.Cluster.Name != ""
+	if wasInNamedCluster {
+		return false
+	}
+	rejoins := n.cfg.Rejoin || len(id.RejoinAt) > 0
+	onlyJoins := n.cfg.NeverVote || id.JoinOnly
+	joinsListedPeers := onlyJoins && n.cfg.Peers != nil
+	return rejoins || joinsListedPeers
 }
 
 // answerBootstraps makes this member tell bootstrapping processes that the cluster already exists. Such processes have started late or
