@@ -41,7 +41,7 @@ func (b *benchmark) fill(ctx context.Context) error {
 	})
 }
 
-// check reads all keys and all acknowledged writes from each member.
+// check reads all keys from each member, including those that the load has created.
 func (b *benchmark) check(ctx context.Context) error {
 	return bench.ForEach(ctx, len(b.members), len(b.members), func(i int) error {
 		m := b.members[i]

@@ -1,6 +1,6 @@
 // Command scale fills three members with keys. Under load, it then restarts a member, adds one, changes the leader and creates a
 // backup. Finally it restores the backup. For each step, it prints the duration, the peak memory and the longest pause of writes.
-// It fails if a key or an acknowledged write is missing.
+// It fails if a key is missing or has a wrong value.
 //
 //	go run ./scale -keys 10000000
 package main
@@ -68,7 +68,7 @@ func (b *benchmark) run(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
 	}
-	fmt.Println("\nEach member had all keys and all acknowledged writes.")
+	fmt.Println("\nEach member had all keys, including those that the load had created.")
 	return nil
 }
 

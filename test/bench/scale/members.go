@@ -30,7 +30,7 @@ type benchmark struct {
 	commandPeak int64           // highest resident memory of a command in the current step, in bytes
 }
 
-// memoryLimit returns the limit of each member in bytes. It is proportional to the data, so a faster growth fails the benchmark.
+// memoryLimit returns the limit of each member in bytes. A member that needs more rejects writes, which fails the benchmark.
 func (b *benchmark) memoryLimit() int64 { return 512<<20 + 2*valueBytes*int64(b.keys) }
 
 func (b *benchmark) dataDir(m *cluster.Member) string { return filepath.Join(b.Dir, m.Name) }
