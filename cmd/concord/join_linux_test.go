@@ -122,3 +122,12 @@ func TestRunningMemberHidesJoinToken(t *testing.T) {
 		}
 	}
 }
+
+// A build with cgo executes itself again to set its timer slack. That must not repeat the setup inside the member's directory.
+func TestSetupRunsOnce(t *testing.T) {
+	m := newSite(t).machine("n1")
+	m.start(m.flags("init", "--start", "n1")).await("Started n1")
+	if _, err := os.Stat(filepath.Join(m.home, "n1")); !os.IsNotExist(err) {
+		t.Errorf("looking for a second member inside the first: got error %v, want that it does not exist", err)
+	}
+}

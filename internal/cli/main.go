@@ -38,6 +38,9 @@ func Main() int {
 	std, flush := cmdutil.Streams{In: childprocess.Input(os.Stdin), Out: os.Stdout, Err: os.Stderr}, func() {}
 	root := newRootFor(args, std)
 	cmd, _, _ := root.Find(args) // execute reports an unknown command
+	if cmdutil.Has(cmd, cmdutil.RunsMembers) || cmdutil.Has(cmd, cmdutil.MayRunMember) {
+		daemon.IncreaseTimerSlack()
+	}
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		daemon.TuneRuntime()
 		std, flush = daemon.MemberOutput()

@@ -29,6 +29,8 @@ var (
 	AnyMember = Property{key: "any-member"}
 	// RunsMembers marks a command that runs cluster members in its own process. The Go runtime of that process is tuned for members.
 	RunsMembers = Property{key: "runs-members"}
+	// MayRunMember marks a command that sets up a member, and with some arguments also runs that member in its own process.
+	MayRunMember = Property{key: "may-run-member"}
 	// Temporary marks a CLI command that runs temporary cluster members; see [RunsMembers]. Such a command deletes the members' data
 	// when its terminal is closed.
 	Temporary = Property{key: "temporary"}

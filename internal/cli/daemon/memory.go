@@ -28,10 +28,9 @@ const (
 )
 
 // TuneRuntime configures the Go runtime for a process that runs a member. GOGC and
-// GODEBUG=memprofilerate=N in the environment take precedence. It can execute the program again,
-// so call it before the program starts goroutines, reads input or writes output.
+// GODEBUG=memprofilerate=N in the environment take precedence. It must be called before other
+// goroutines start.
 func TuneRuntime() {
-	increaseTimerSlack()
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}

@@ -16,12 +16,12 @@ const (
 	memberSlack  = time.Millisecond
 )
 
-// increaseTimerSlack sets the timer slack of all threads, unless the operator has chosen one. It ignores errors, because the slack
-// only saves CPU time.
+// IncreaseTimerSlack sets the timer slack of all threads, unless the operator has chosen one. It ignores errors, because the slack
+// only saves CPU time. It can execute the program again, so call it only before a command has begun.
 //
 // The monitor thread of the Go runtime wakes up every 20 µs during each fsync. With the default slack, it causes about half of all
 // context switches of a member with few callers.
-func increaseTimerSlack() {
+func IncreaseTimerSlack() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	if threadSlack() != defaultSlack {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// printSlackOfOlderThread prints the slack of a thread that, like the monitor thread of Go, has started before TuneRuntime.
+// printSlackOfOlderThread prints the slack of a thread that, like the monitor thread of Go, has started before IncreaseTimerSlack.
 func printSlackOfOlderThread() {
 	slack := make(chan time.Duration)
 	tuned := make(chan struct{})
@@ -23,7 +23,7 @@ func printSlackOfOlderThread() {
 		slack <- threadSlack()
 	}()
 	<-slack
-	TuneRuntime()
+	IncreaseTimerSlack()
 	close(tuned)
 	fmt.Println("result", os.Getpid(), os.Args, <-slack)
 }

@@ -2,5 +2,5 @@
 
 package daemon
 
-// increaseTimerSlack does nothing, because only Linux has a timer slack.
-func increaseTimerSlack() {}
+// IncreaseTimerSlack does nothing, because only Linux has a timer slack.
+func IncreaseTimerSlack() {}

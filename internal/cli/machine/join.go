@@ -36,7 +36,7 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 			"a new token, a machine that is stopped or was removed also receives the current keys and a\n" +
 			"new root token.",
 		Example:     "  sudo concord join " + invitation.JoinPrefix + "…\n  concord join --dir member - < token",
-		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir", "dir")),
+		Annotations: cmdutil.Properties(cmdutil.MayRunMember, cmdutil.SingleValue("data-dir", "dir")),
 	}
 	f := cmd.Flags()
 	dir := f.String("dir", "", "directory for settings, keys, data and profile; the member then runs in the foreground")
