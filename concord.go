@@ -209,8 +209,8 @@ func (n *Node) ChangeSettings(ctx context.Context, change func(*Settings)) error
 	return n.member.ChangeSettings(ctx, func(s *member.Settings) { change((*Settings)(s)) })
 }
 
-// SetSettings replaces all cluster settings, including those that are omitted in s. It refuses to turn off the autopilot and the
-// retention of old revisions in one call. Such a call has probably omitted both fields by mistake.
+// SetSettings replaces all cluster settings, even those that s leaves at their zero value. It rejects a call that would turn off both
+// the autopilot and the retention of old revisions, because the caller has probably forgotten to set these fields.
 //
 // Deprecated: use [Node.ChangeSettings].
 func (n *Node) SetSettings(ctx context.Context, s Settings) error {

@@ -41,9 +41,9 @@ func Name(name string) Option { return func(c *config) { c.Name = name } }
 // autopilot spreads the voters over the zones. The zone can change at each start.
 func Zone(name string) Option { return func(c *config) { c.Zone = name } }
 
-// NeverVote keeps the member a learner, for example in a distant region. Such a member can join an existing cluster, but
-// cannot form one. If the member is already a voter, the autopilot replaces it by a learner and demotes it. The option needs
-// feature level 3; otherwise [Open] or [Node.Err] returns [kv.ErrLevelTooLow].
+// NeverVote keeps the member a learner, for example in a distant region. It can join an existing cluster, but cannot form one. If the
+// member is already a voter, the autopilot promotes a learner in its place and demotes the member. The option needs feature level 3;
+// otherwise [Open] or [Node.Err] returns [kv.ErrLevelTooLow].
 func NeverVote() Option { return func(c *config) { c.NeverVote = true } }
 
 // ClientAddrs sets the addresses at which this program serves clients. They are

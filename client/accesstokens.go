@@ -96,8 +96,8 @@ func (c *Client) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, 
 	return c.CanByName(ctx, name, kv.Permission{Access: q.Access, Key: q.Key, End: q.End})
 }
 
-// CanByName is like [Client.Can] for the name of a user, or for a name that [Client.RevokeTokenByName] accepts.
-// If a user and a token have the same name, it needs the prefix "user:" or "token:".
+// CanByName is like [Client.Can], but selects a user or a token by name. Token names are the same as for [Client.RevokeTokenByName]. If
+// a user and a token share a name, write "user:NAME" or "token:NAME".
 func (c *Client) CanByName(ctx context.Context, name string, p kv.Permission) (kv.AccessDecision, error) {
 	if len(p.Key) == 0 {
 		return kv.AccessDecision{}, kv.ErrEmptyKey

@@ -117,8 +117,8 @@ func (c *Client) remove(selected func(*endpoint) bool) {
 	}
 }
 
-// start starts a lookup and returns it. If a lookup is running or has ended recently, start returns that lookup instead.
-// The caller holds listMu.
+// start begins a DNS lookup of the host name in the background, and returns this lookup. If an earlier lookup is still running or has
+// just ended, start returns that one instead. The caller holds listMu.
 func (n *hostName) start() *lookup {
 	if n.lookup != nil {
 		running := n.ended.IsZero()
@@ -144,8 +144,8 @@ func (n *hostName) start() *lookup {
 	return l
 }
 
-// assign creates an endpoint for each new IP address of the name, and makes the endpoints of other addresses obsolete.
-// The caller holds listMu.
+// assign updates the client's endpoints after the host name n has resolved to ips. Each new IP address gets an endpoint. An endpoint of
+// n whose address is no longer in ips is marked obsolete. The caller holds listMu.
 func (n *hostName) assign(ips []string) error {
 	c := n.client
 	own := slices.DeleteFunc(slices.Clone(c.endpoints()), func(e *endpoint) bool { return e.name != n || e.obsolete.Load() })

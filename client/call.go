@@ -28,8 +28,8 @@ const (
 	// harmless is the retry policy for idempotent writes that may safely take effect late. It retries like alwaysRetry. But if all
 	// attempts fail, the caller gets just the last error, with no warning that an earlier attempt may have succeeded.
 	harmless
-	// readOnly is the retry policy for requests that change nothing. They are always retried, and their error messages do not say whether a
-	// change was made.
+	// readOnly is the retry policy for reads, which are always retried. A read changes nothing, so its error message omits the note on
+	// whether the request has taken effect.
 	readOnly
 )
 
@@ -253,8 +253,8 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	if again != retryOnConcord {
 		return again != neverRetry
 	}
-	// Find out whether the server is Concord or etcd, and wait for a response if necessary. A retry of a write is safe only with
-	// Concord, because etcd ignores request IDs. The server type is still unknown if an outage has interrupted the client's first call.
+	// Retrying a write is safe only with Concord, because etcd ignores request IDs. If an outage has interrupted the client's first
+	// call, the server type is still unknown. In that case, keep asking until a server responds.
 	pause := c.newBackoff()
 	for {
 		kind, err := c.findServerKind(ctx)

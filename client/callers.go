@@ -21,7 +21,8 @@ func (c *Client) ChangeToken(ctx context.Context, id kv.TokenID, change kv.Token
 	return c.ChangeTokenByName(ctx, wire.FromTokenID(id), change)
 }
 
-// ChangeTokenByName is like [Client.ChangeToken] for a name that [Client.RevokeTokenByName] accepts.
+// ChangeTokenByName is like [Client.ChangeToken], but identifies the access token by a text: its name, the result of
+// [kv.TokenID.String], or its complete ID in hexadecimal.
 func (c *Client) ChangeTokenByName(ctx context.Context, name string, change kv.TokenChange) (t kv.AccessToken, h kv.Header, err error) {
 	if name == "" {
 		return t, h, kv.Errorf(kv.InvalidArgument, "the name of the access token is empty")

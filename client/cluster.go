@@ -122,9 +122,8 @@ func (c *Client) UpdateMember(ctx context.Context, m kv.Member) error {
 	return err
 }
 
-// MoveLeader transfers leadership to a member. If the argument to is 0, the leader chooses
-// the member with the most up-to-date log. [Config.Endpoints] must include the leader, which
-// [Client.ClusterMoveLeader] does not require.
+// MoveLeader transfers leadership to the given member. If the ID is 0, the leader chooses the member with the most up-to-date log.
+// [Config.Endpoints] must include the current leader. [Client.ClusterMoveLeader] has no such requirement.
 func (c *Client) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	if to == 0 {
 		if err := c.requireConcord(ctx, "a leadership transfer without a target"); err != nil {

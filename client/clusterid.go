@@ -132,10 +132,10 @@ func anonymousClusterID(ctx context.Context, conn grpc.ClientConnInterface) (id 
 	return kv.ClusterID(response.GetHeader().GetClusterId()), err == nil
 }
 
-// checkHTTP makes t verify the server's cluster ID for each new HTTP connection.
+// checkHTTP makes t verify the server's cluster ID after it opens an HTTP connection.
 //
-// The check opens a separate gRPC connection to the same address. This is safe even if the server is replaced just before the check.
-// The HTTP connection is then already broken, so no request can use it.
+// The ID is read over a separate gRPC connection to the same address. If the server is replaced between the two connections, the check
+// sees the wrong server. That is harmless, because the replacement has also broken the HTTP connection.
 func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 	checked := func(dial dialFunc) dialFunc {
 		return func(ctx context.Context, network, addr string) (net.Conn, error) {

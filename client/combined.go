@@ -102,7 +102,8 @@ func (batchCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return nil
 }
 
-// openCombined opens a stream. It returns nil if the server does not accept it.
+// openCombined opens a gRPC stream that many calls on c can share. It returns nil if the server rejects the stream or does not respond
+// in time.
 func openCombined(c *connection) *combinedStream {
 	ctx, cancel := context.WithCancel(context.Background())
 	timeout := time.AfterFunc(streamPeriod, cancel)
@@ -170,8 +171,8 @@ func (s *combinedStream) call(ctx context.Context, kind extension.ItemKind, enco
 		<-ctx.Done()
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	// Do not reuse c if its timer has expired. The timer sends a value to c.done, and the next call would mistake that value for its
-	// own timeout.
+	// Do not reuse c for another call if its timer has fired. The timer's signal may still be in c.done, and the next call would take
+	// it for its own timeout.
 	reusable := !expired && c.err == nil && cap(c.data) <= extension.MaxBatchBytes
 	if reusable {
 		defer s.unused.Put(c)
@@ -334,8 +335,9 @@ func (s *combinedStream) closeIfUnused() {
 	}
 }
 
-// end closes the stream and fails all waiting calls. Calls that were already sent normally have an unknown outcome. But if the cause is
-// "server stopped", the server has executed none of them.
+// end closes the stream and fails all waiting calls. A call that was already sent fails with Unavailable, because its outcome is
+// unknown. The exception is the cause [kv.ErrClosed], which is passed on: it means that the server stopped without executing these
+// calls.
 func (s *combinedStream) end(cause error) {
 	s.close()
 	if !errors.Is(fromStatus(cause), kv.ErrClosed) {

@@ -62,7 +62,7 @@ type keysResponse struct {
 	cluster uint64
 }
 
-// decode reports whether b is well-formed. r does not share the memory of b.
+// decode decodes the protobuf message b into r, and returns false if b is malformed. It copies the data, so b can be reused.
 func (r *keysResponse) decode(b []byte, keysOnly bool) bool {
 	for f := (extension.Field{}); len(b) > 0; {
 		b = f.Consume(b)

@@ -23,7 +23,8 @@ const (
 	// minCallsForStream is the number of calls per streamPeriod at which the client switches from unary calls to one shared gRPC
 	// stream; see [combinedStream].
 	minCallsForStream = 16
-	// A range request that can return more than maxCombinedKeys keys is sent as a unary call.
+	// maxCombinedKeys keeps large reads off the gRPC stream that calls share ([combinedStream]). A range request that can return more
+	// keys than this is sent as a unary call.
 	maxCombinedKeys = 16
 )
 
@@ -110,7 +111,8 @@ func (c *connection) expectsSmallResult(r *kv.Range) bool {
 	return !c.largeRead.Load()
 }
 
-// observeRead records in c.largeRead whether a read has returned a large value, in which case the next read is sent as a unary call.
+// observeRead records whether a read has returned a large value. If so, the next read uses a unary call instead of the shared
+// [combinedStream], to avoid extra copies of the value.
 func (c *connection) observeRead(result []kv.KeyValue) {
 	if len(result) == 0 {
 		return
@@ -129,8 +131,8 @@ func (c *connection) currentStream() *combinedStream {
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// Fast path: without a shared stream, most calls do not need the mutex. In each streamPeriod, only two calls do. Call number 1
-	// starts the period's timer, and call number minCallsForStream opens the stream.
+	// Fast path: while no stream for combining calls is open, most calls skip the mutex. Only two calls per streamPeriod need it. The
+	// first call starts the period's timer, and call number minCallsForStream opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}

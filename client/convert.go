@@ -122,7 +122,7 @@ func (c *Client) header(p *pb.ResponseHeader) kv.Header {
 	return h
 }
 
-// observeServer records the kind and the cluster ID of the server that has sent a response.
+// observeServer records what a response reveals about its server: whether it is Concord or etcd, and its cluster ID.
 func (c *Client) observeServer(kind serverKind, cluster uint64) {
 	if c.server.Load() != int32(kind) {
 		c.server.Store(int32(kind))

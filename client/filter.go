@@ -16,8 +16,8 @@ import (
 
 // FindResult is the result of [Client.Find].
 type FindResult struct {
-	// RangeResult contains the matching keys. If More is true, Count is only a lower bound of their
-	// number, and is greater than the limit of the request.
+	// RangeResult contains the matching keys. If More is true, Count is not exact: it exceeds the request's limit, but even more keys
+	// may match.
 	kv.RangeResult
 	// Scanned is the number of keys that were read.
 	Scanned int64
@@ -56,7 +56,7 @@ func (c *Client) Find(ctx context.Context, r kv.Range, where string) (FindResult
 	return FindResult(res), err
 }
 
-// find sends a range request with a condition. filtered is false if the server ignored the condition.
+// find sends the range request r with the filter expression "where". filtered is false if the server ignored the filter.
 func (c *Client) find(ctx context.Context, r *kv.Range, where string) (res FindResult, filtered bool, err error) {
 	req := fromRange(r)
 	extension.Set(req, &extension.ReadRequest{Wanted: true, Level: proto.Uint64(uint64(r.Level)), Where: where})

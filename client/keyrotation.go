@@ -19,11 +19,11 @@ func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotati
 	return kv.KeyRotationResult(result), err
 }
 
-// authoritiesInterval is the time between two calls of learnAuthorities.
+// authoritiesInterval is how often the client checks whether the cluster has a new certificate authority; see learnAuthorities.
 const authoritiesInterval = 5 * time.Minute
 
 // learnAuthorities makes an extra TLS handshake to pick up the cluster's new certificate authority (CA). A client with a profile learns
-// of new CAs only in handshakes. Without one during a key rotation, it would never trust the new CA.
+// of new CAs only in handshakes. If it made no handshake during a key rotation, it would never trust the new CA.
 func (c *Client) learnAuthorities(ctx context.Context) {
 	cfg := c.cfg.tls()
 	if cfg == nil || cfg.ServerName != certs.MemberName {

@@ -47,8 +47,8 @@ func (s *requestIDs) next() (id kv.RequestID, done func()) {
 	return s.nextOf(l)
 }
 
-// nextOf allocates the next request ID of l. The caller holds s.mu, and has checked that
-// l.next-l.base < resultWindow.
+// nextOf allocates the next request ID for the client ID l.client. Call the returned function when the request has ended. The caller of
+// nextOf holds s.mu, and has checked that l.next-l.base < resultWindow.
 func (s *requestIDs) nextOf(l *clientIDs) (kv.RequestID, func()) {
 	seq := l.next
 	l.next++

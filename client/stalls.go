@@ -32,7 +32,7 @@ func (c *Client) watchStalls(ctx context.Context) {
 	}
 }
 
-// probe requests the health of e. If there is no response, it replaces the connection.
+// probe sends a health check to the endpoint e, and reconnects if e does not respond.
 func (c *Client) probe(ctx context.Context, e *endpoint) {
 	conn := e.conn.Load()
 	if !responds(ctx, conn, 2*c.cfg.Stall) && ctx.Err() == nil {

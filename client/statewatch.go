@@ -130,8 +130,8 @@ func (s *stateWatch) record(ev *kv.Event) {
 	}
 }
 
-// Listed is called after all existing keys were read, and does nothing. The application learns of this from the empty batch with which
-// the following watch begins.
+// Listed is called after all existing keys were read. It need not tell the application: the watch that follows begins with an empty
+// batch, which marks the end of the existing keys.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
 // findUnmatched corrects false delete events in b. When the watch rereads its keys, a key that no longer matches the filter looks

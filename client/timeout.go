@@ -49,7 +49,8 @@ func (t *timeoutContext) stop() {
 	}
 }
 
-// withoutTimeout returns the parent of a timeoutContext, and any other context unchanged.
+// withoutTimeout removes the timeout from ctx if ctx is a timeoutContext, by returning its parent. Any other context is returned
+// unchanged.
 func withoutTimeout(ctx context.Context) context.Context {
 	if t, ok := ctx.(*timeoutContext); ok {
 		return t.parent

@@ -144,7 +144,7 @@ func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 	}
 }
 
-// waitsForRate reports whether err is a rejection by a rate limit after which the watch tries again.
+// waitsForRate reports whether a rate limit has rejected the watch, and the watch should wait and retry instead of failing.
 func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 	if retry.WaitsForRate(ctx, err) {
 		return true

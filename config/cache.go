@@ -17,7 +17,7 @@ import (
 
 // Cache configures a file in which a [Binding] saves its last valid configuration. Only the field File is required.
 type Cache struct {
-	// File must be in an existing directory. It gets the mode 0600, and is not encrypted.
+	// File is the path of the cache file, whose directory must exist. The file gets the mode 0600, and is not encrypted.
 	File string
 	// Wait is how long a new [Binding] waits for the store before it falls back to the cache file; 0 means 5s.
 	Wait time.Duration
@@ -30,7 +30,7 @@ type Cache struct {
 type CachedError struct {
 	// Saved is the time at which the value was read from the store.
 	Saved time.Time
-	// Err is the reason why the binding uses the cached value instead of the current values in the store.
+	// Err is the reason why the configuration comes from the cache file instead of the store.
 	Err error
 }
 
@@ -56,7 +56,7 @@ func BindCached[T any](ctx context.Context, s kv.Store, prefix string, defaults 
 	return f.bind(ctx, s, c, fmt.Sprintf("the prefix %q", prefix))
 }
 
-// BindJSONCached is like [BindJSON], with a file as in [BindCached].
+// BindJSONCached is like [BindJSON], but also caches the configuration in a local file for use during an outage; see [BindCached].
 func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults T, c Cache) (*Binding[T], error) {
 	f := &cachedFollower[T]{source: source{ctx, s, key, true}, decode: jsonDecoder(key, defaults)}
 	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))

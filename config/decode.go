@@ -99,7 +99,8 @@ func hasOwnType(data []byte) bool {
 	case bool:
 		return strconv.FormatBool(value) == string(data)
 	case float64:
-		// "-0" remains text, because other languages print this number as 0.
+		// Treat "-0" as a string, not a number. Other programming languages would print that number as "0", which differs from the
+		// stored text.
 		return strconv.FormatFloat(value, 'f', -1, 64) == string(data) && string(data) != "-0"
 	}
 	return false
@@ -140,8 +141,8 @@ func baseOf(text string) int {
 	return 0
 }
 
-// parseMode reads a number with a leading zero as octal. It rejects a decimal number such as 644, which is
-// not a valid mode and was probably meant as octal.
+// parseMode parses a file mode. A leading zero means octal, as in 0644. A decimal number is accepted only if it is a valid mode. For
+// example, 644 is rejected; the user probably meant 0644.
 func parseMode(text string) (fs.FileMode, error) {
 	const defined = fs.ModePerm | fs.ModeType | fs.ModeAppend | fs.ModeExclusive | fs.ModeTemporary |
 		fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
@@ -170,7 +171,8 @@ func parseFloat(text string, bits int) (float64, error) {
 
 var errDuration = errors.New("not a duration such as 1m30s")
 
-// invalidValue returns an error for a value. The error does not contain the value, which can be a secret.
+// invalidValue returns the error for a key whose value cannot be decoded into the type t. The error omits the value, which can be a
+// secret.
 func invalidValue(key string, t reflect.Type, err error) error {
 	var number *strconv.NumError
 	if errors.As(err, &number) {

@@ -54,7 +54,8 @@ func unmarshal(data []byte, v reflect.Value) error {
 	return checkExact(v, data)
 }
 
-// checkExact returns an error if v, which package json has decoded from data, does not represent data exactly.
+// checkExact returns an error if information was lost when package json decoded data into v. Examples are a rounded number, an invalid
+// character, and a list that is too long for a Go array.
 func checkExact(v reflect.Value, data []byte) error {
 	if !utf8.Valid(data) || textfile.UnpairedSurrogate(data) >= 0 {
 		return errors.New("the JSON contains a character that is incomplete or not in UTF-8")

@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// source describes the keys that a binding reads. ctx is stored because it can contain the identity of the caller.
+// source describes the keys from which a [Binding] reads its value. The field ctx is kept because it can contain the identity of the
+// caller.
 type source struct {
 	ctx    context.Context
 	store  kv.Store
@@ -81,7 +82,7 @@ func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View)
 	}
 }
 
-// probeInterval is the time between two reads that test the store, and also their time limit.
+// probeInterval is how often a test read checks that the store responds. It is also the timeout of each test read.
 const probeInterval = 5 * time.Second
 
 // watchStore detects outages of the store with periodic reads, and records them in b.outage. A watch cannot detect them: a network

@@ -112,10 +112,11 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 	return out
 }
 
-// storedName returns how the stored JSON object "fields" spells a field name, for example "port" for "Port". Like package json, it
+// storedName returns how a stored JSON object spells the name of a struct field, for example "port" for "Port". Like package json, it
 // ignores case. Of several matches, the last in sort order wins.
 //
-// It never returns the name of a different field of the Go struct, such as "PORT". The map "old" provides the struct's field names.
+// The first map is the stored object. The second has the struct's field names as keys. A spelling that is the exact name of another
+// struct field does not match.
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter

@@ -39,7 +39,7 @@ func (b *Barrier) Release(ctx context.Context) error {
 	}
 }
 
-// Wait returns when the barrier is open, or has been open since Wait was called.
+// Wait blocks until the barrier opens. It returns even if the barrier was open only briefly and is already closed again.
 func (b *Barrier) Wait(ctx context.Context) error {
 	var closedAt kv.Revision // the create revision of the key at the first read
 	return retry.Do(ctx, backoff(), func() error {

@@ -41,7 +41,7 @@ func (q *Queue) next(ctx context.Context) (*Job, error) {
 	return q.waitJob(ctx)
 }
 
-// waitJob watches the queue until it has claimed a job.
+// waitJob waits until a job is available in the queue, claims the job and returns it.
 func (q *Queue) waitJob(ctx context.Context) (j *Job, err error) {
 	err = retry.Do(ctx, backoff(), func() error {
 		for {
@@ -150,8 +150,8 @@ func pageStartAfter(entry string) string {
 // claimed and then abandoned counts as a failed attempt, as after a crash.
 const claimGrace = time.Second
 
-// tryClaim claims a job. It returns nil if another worker has claimed or finished the job, or if the
-// job has no attempt left.
+// tryClaim tries to take one job of the queue for this worker. It returns nil if another worker has claimed or finished the job, or if
+// the job has used up its allowed attempts.
 func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)

@@ -24,7 +24,7 @@ const retryPause = 100 * time.Millisecond
 // short, so that the client notices this soon after the cluster recovers.
 func backoff() retry.Backoff { return retry.Backoff{Max: 2 * retryPause} }
 
-// cleanupTimeout limits the release of a lock after the caller's context has ended.
+// cleanupTimeout is the timeout for cleanup work, such as releasing a lock after the caller's context has ended.
 const cleanupTimeout = 5 * time.Second
 
 // joined returns a child context of ctx that also ends when the second context ends.

@@ -76,8 +76,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// It is unknown whether this worker or another one has deleted the job, for example because the revision is compacted. Check this
-	// worker's lease instead. If the lease still exists, no other worker has received the job.
+	// The job is gone, but it is unknown who deleted it, for example because the history is compacted. So check this worker's lease: if
+	// the lease still exists, no other worker can have received the job.
 	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

@@ -73,7 +73,7 @@ func (q *Queue) JobsAfter(ctx context.Context, state JobState, entry string) ite
 	}
 }
 
-// jobLister reads the keys of a queue at one revision.
+// jobLister lists the jobs of a queue. All its reads use the same revision.
 type jobLister struct {
 	queue    *Queue
 	onlyDead bool
@@ -197,8 +197,8 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 }
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
-	// A permanently failed job (dead letter) has two keys: the job, and then the reason for its failure. Yield each job only when the
-	// next job is found, so that its reason has been read.
+	// A permanently failed job (dead letter) has two keys. The key with the failure reason sorts after the job's key. So hold each job
+	// back until the next job is found; by then, the reason has been read.
 	var dead JobInfo
 	err := l.each(ctx, queuekey.Dead, func(entry string, k kv.KeyValue) bool {
 		if !queuekey.IsEntry(entry) {

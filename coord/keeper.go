@@ -13,8 +13,8 @@ import (
 // suspendedTime returns the total time for which the machine was suspended. It is a variable so that tests can replace it.
 var suspendedTime = suspend.Total
 
-// leaseNow returns the current time for all deadlines of a [Lease] and a keeper. Unlike Go's monotonic clock, this clock also advances
-// while the machine is suspended. That is necessary because the TTL in the store keeps running too.
+// leaseNow returns the current time for computing lease deadlines. Unlike Go's monotonic clock, it also advances while the machine is
+// suspended. That is necessary because the lease's TTL keeps running in the store.
 func leaseNow() time.Time { return time.Now().Add(suspendedTime()) }
 
 // resumeCheck is the longest time between two checks of the lease deadlines. One long timer would not work, because Go's timers stop
@@ -64,12 +64,12 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 	k.wakeAt(l.nextRenewal)
 }
 
-// maxTried limits how many existing leases a new lock examines to find one that it can share. It also limits the retries of [Acquire]
-// after the chosen lease turns out to be revoked.
+// maxTried limits the search for an existing lease that a new lock can share: at most this many leases are examined. It also limits how
+// often [Acquire] retries because the chosen lease was revoked.
 const maxTried = 16
 
-// borrow returns an existing lease with this TTL that a new lock can share, or nil. keyOf must compute the new lock's key from a lease
-// ID. No other lock can use that key until [Lease.free] is called.
+// borrow returns an existing lease with this TTL that a new lock can share, or nil. It also reserves the new lock's key, which is
+// keyOf(lease ID). No other lock can use that key until [Lease.free] is called.
 func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) *Lease {
 	t.mu.Lock()
 	k := t.byStore[s]
@@ -95,7 +95,7 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 	return nil
 }
 
-// acceptsLock reports whether a new lock with this TTL may share l. The caller holds l.keeper.mu.
+// acceptsLock reports whether a new lock with this TTL may share the lease l with other locks. The caller holds l.keeper.mu.
 func (l *Lease) acceptsLock(ttl time.Duration) bool {
 	if !l.shared || l.retired || l.requested != ttl {
 		return false

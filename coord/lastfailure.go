@@ -26,7 +26,8 @@ func (q *Queue) failureKey(entry string) []byte {
 }
 
 // keepFailure returns a put that stores why the job has failed, or nil if there is nothing to store. Call it when the job moves to a
-// new key, whose last part is the parameter "next". If reason == "", the put stores the reason of the job's previous failure.
+// new key; next is the last part of that key. An empty reason means crashReason for an abandoned job, and otherwise the reason of the
+// previous failure.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)

@@ -51,8 +51,8 @@ type Lease struct {
 	expires     time.Time
 	deadline    time.Time // when l.ctx is canceled
 	nextRenewal time.Time
-	// keys has an entry for the key of each lock that uses this lease. The entry is normally nil. For a released lock whose key still
-	// exists, the entry is the store from which to delete the key; see [Lease.free].
+	// keys is the set of lock keys that use this lease. The map value is nil, except for a lock that was released but whose key is not
+	// deleted yet. The value is then the store from which the key must be deleted; see [Lease.free].
 	keys map[string]kv.KV
 	// retired is true if this shared lease accepts no new locks; see [Lease.free].
 	retired bool

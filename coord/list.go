@@ -58,8 +58,8 @@ func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
 	return all, err
 }
 
-// listKeys scans the keys under keyPrefix, and returns the holders and waiters of the locks that it finds. The last argument is the
-// prefix that the lock names must have.
+// listKeys returns the holders and waiters of the locks whose names start with prefix. It scans only the keys under keyPrefix, which is
+// prefix or prefix+"/".
 func listKeys(ctx context.Context, s kv.KV, keyPrefix, prefix string) ([]LockInfo, error) {
 	queues := map[string][]kv.KeyValue{}
 	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {
@@ -140,8 +140,8 @@ func Break(ctx context.Context, s kv.KV, name string) error {
 	return nil
 }
 
-// Break deletes this client's lock key; see the function [Break]. If the client has already
-// released the lock, Break changes nothing and returns [ErrNotHeld].
+// Break deletes the lock key of the holder or waiter that l describes; see the function [Break]. If that client has already released
+// the lock, Break changes nothing and returns [ErrNotHeld].
 func (l *LockInfo) Break(ctx context.Context, s kv.KV) error {
 	key := []byte(l.Key)
 	res, err := s.Txn(keyclass.Intervention(ctx, "lock break"), kv.Txn{

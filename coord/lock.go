@@ -99,8 +99,8 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
 	case kv.CallerOf(ctx) != nil || !reflect.ValueOf(s).Comparable():
-		// Locks normally share a lease, but this lock needs its own. Either ctx identifies a user, whose permissions may differ from
-		// those of other users. Or the store s cannot be a Go map key, which the lookup of shared leases requires.
+		// Locks normally share a lease, but a lock needs its own in two cases. (1) ctx identifies a user, and users can have different
+		// permissions. (2) The store s is not comparable, so it cannot be a key in the map of shared leases.
 		l.ownsLease = true
 		l.lease, err = NewLease(ctx, s, o.ttl)
 	default:
@@ -198,9 +198,8 @@ func (l *Lock) guard() {
 	l.cancel(err) // no effect if the context has ended
 }
 
-// Context returns a context that ends before another client can acquire the lock, and when
-// the lock is released. [context.Cause] then returns an error that wraps [ErrLost] or
-// [ErrReleased].
+// Context returns a context that ends when the lock is lost or released. It ends before another client can acquire the lock.
+// [context.Cause] then returns an error that wraps [ErrLost] or [ErrReleased].
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // Lease returns the lease of the lock. Other locks of this process with the same store and TTL can
@@ -254,8 +253,8 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 		return nil
 	}
 	err := l.deleteKey(ctx)
-	// If the lock key may still exist, retry its deletion at each lease renewal. The key would not expire while other locks share its
-	// lease. Even after a successful deletion, a delayed put can create the key again.
+	// The lock key may remain if the deletion has failed, or if a delayed put creates the key after the deletion. The key would not
+	// expire while other locks share its lease. So retry the deletion at each lease renewal.
 	keyMayRemain := err != nil || l.createUnknown
 	if keyMayRemain {
 		l.lease.free(ctx, l.place.key, l.place.store)
@@ -293,8 +292,8 @@ func deleteIf(own kv.Compare) kv.Txn {
 
 // attachedTo returns a transaction condition that is true if the key is attached to the lease.
 //
-// The condition cannot tell apart two locks that use the same key and lease. So while it is in use, do not let another lock reuse the
-// key; see [Lease.free].
+// The condition would also match a later lock with the same key and lease. So no other lock may reuse the key while a transaction with
+// this condition can still run; see [Lease.free].
 func attachedTo(key []byte, lease kv.LeaseID) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareLease, Number: int64(lease)}
 }

@@ -80,9 +80,9 @@ func KeepWaiting() Option { return func(o *options) { o.keepWaiting = true } }
 // same lease at the same time.
 func WithLeaseOf(l *Lease) Option { return func(o *options) { o.lease = l } }
 
-// Info sets a map or a struct that [List] returns as [LockInfo.Info]. It is stored as JSON.
+// Info attaches your own data, a map or a struct, to a lock. The data is stored as JSON, and [List] returns it in [LockInfo.Info].
 func Info(v any) Option { return func(o *options) { o.info = v } }
 
-// Logger sets the logger for failures after which [Lead] and [Register] continue; default
-// [slog.Default]. A blocked handler blocks the call that logs, such as a retry, but never the renewal of a lease.
+// Logger sets where [Lead] and [Register] log failures that do not stop them; default [slog.Default]. If the logger blocks, it can
+// delay a retry or another call that logs. It never delays the renewal of a lease.
 func Logger(l *slog.Logger) Option { return func(o *options) { o.log = l } }

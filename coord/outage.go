@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries if the store is unavailable or the
-// client's lease is lost. An out-of-space error does not start the retries, but does not end them either.
+// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries while the store is unavailable or the
+// client's lease is lost. If the first call fails for lack of space, that error is returned. If a retry does, the retries continue.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
 	keepsWaiting := o.keepWaiting && !o.try && o.lease == nil

@@ -83,8 +83,8 @@ func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revisio
 	return p.list(ctx, p.before(p.created, 1))
 }
 
-// list reads the lock's wait queue with the request r. It returns the keys of the clients that block this client. If this client is
-// queued, r must return this client's key first; otherwise list fails with errDeleted.
+// list reads the lock's wait queue with the request r, and returns the keys of the clients that block this client. If this client has
+// joined the queue, list expects its key as the first result of r. If the key is not there, list returns errDeleted.
 func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	for {
 		res, err := p.store.Range(ctx, *r)
@@ -157,8 +157,8 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The client that created keys[i] has limited the lock to n holders, and at least n clients are ahead of us in the queue.
-		// Return n of their keys, including keys[i]. We must wait until one of these keys is deleted.
+		// The client that created keys[i] allows only n lock holders, and at least n clients are ahead of us in the queue. So we must
+		// wait. Return n of their keys to wait for. Include keys[i], because its deletion lifts this limit.
 		if i < n {
 			return keys[:n]
 		}

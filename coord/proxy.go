@@ -21,8 +21,8 @@ type Proxy struct {
 	Wait time.Duration
 }
 
-// Key returns the store key with which the owner of p.Lease holds the named lock, or waits for it. The key exists only during that
-// time.
+// Key returns the store key that represents p.Lease in the queue of the named lock. The key exists only while the owner of the lease
+// holds the lock or is waiting for it.
 func (p Proxy) Key(ctx context.Context, name string) (string, error) {
 	own, err := p.find(ctx, name)
 	return string(own.key), err
@@ -87,8 +87,8 @@ func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, val
 	return err
 }
 
-// find looks up the key with which p.Lease holds the named lock, or waits for it. If there is no such key, place.created is 0 in the
-// result.
+// find looks up the key that p.Lease has in the queue of the named lock, as the holder or as a waiter. If there is no such key,
+// place.created is 0 in the result.
 func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	own := &place{store: p.Store, name: name, key: []byte(lockKey(name, p.Lease))}
 	decimal := fmt.Appendf(nil, "%s/%d", name, int64(p.Lease)) // as some clients of etcd write it

@@ -36,7 +36,7 @@ func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, er
 	}
 }
 
-// Job returns the job that the lease has claimed, or [ErrLost].
+// Job returns the job that the worker with the lease p.Lease has claimed in the named queue. It returns [ErrLost] if there is none.
 func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, error) {
 	j, err := p.claimed(ctx, NewQueue(p.Store, name, opts...))
 	if j == nil && err == nil {
@@ -60,8 +60,8 @@ func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	return err
 }
 
-// workerKey returns the key that records which job this worker has claimed. The lease ID at its end has the prefix "lease-". A key that
-// ends with a bare lease ID would be mistaken for a lock.
+// workerKey returns the key that records which job this worker has claimed. The key ends with "lease-" plus the lease ID. Without
+// "lease-", it would be mistaken for a lock key, which ends with a bare lease ID.
 func (p Proxy) workerKey(q *Queue) []byte {
 	return []byte(q.name + queuekey.Workers + "lease-" + p.Lease.String())
 }
@@ -83,8 +83,8 @@ func (p Proxy) tryClaim(ctx context.Context, q *Queue, entry string) (*Job, erro
 	return j.unlessExhausted(ctx)
 }
 
-// resume returns the job that was already claimed with the proxy's lease, or nil. If that job has no attempts left, resume moves it to
-// the dead letters and returns nil.
+// resume returns the job that an earlier call has claimed with p.Lease, or nil. If that job has no attempts left, resume moves it to
+// the dead-letter queue and returns nil.
 func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 	j, err := p.claimed(ctx, q)
 	if j == nil {

@@ -20,13 +20,14 @@ type QueueInfo struct {
 	Running int64  `json:"running"`
 	Delayed int64  `json:"delayed"`
 	Dead    int64  `json:"dead"`
-	// Failed counts the waiting, running and delayed jobs of which an earlier attempt has failed.
+	// Failed counts the jobs that have failed at least once, and are now waiting, running or delayed.
 	Failed int64 `json:"failed,omitempty" doc:"The waiting, running and delayed jobs of which an earlier attempt has failed."`
 	// IdleWorkers counts the workers that wait for a job, except those that use HTTP.
 	IdleWorkers int64 `json:"idle_workers,omitempty" doc:"The workers that wait for a job, except those that use HTTP."`
 	// WaitingSince is [JobInfo.Since] of the oldest waiting job, or zero.
 	WaitingSince time.Time `json:"waiting_since,omitzero" doc:"The time since which the oldest waiting job is available."`
-	// DeadSince is [JobInfo.Failed] of the oldest dead letter, or zero.
+	// DeadSince is the failure time ([JobInfo.Failed]) of the oldest permanently failed job (dead letter). It is zero if there is no
+	// such job.
 	DeadSince time.Time `json:"dead_since,omitzero" doc:"The time of the oldest dead letter."`
 }
 
@@ -47,8 +48,8 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter counts the jobs in work queues, from the queues' keys. It must receive the keys in ascending order. Each queue's keys then
-// arrive as it expects: workers' claims on jobs, jobs from old to new, and idle workers.
+// jobCounter counts the jobs in work queues by examining the queues' keys. Pass it the keys in ascending order. It relies on the
+// resulting order within each queue: first the workers' claims on jobs, then the jobs from old to new, then the idle workers.
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key

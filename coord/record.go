@@ -82,7 +82,7 @@ func (j *Job) encodeClaim() []byte {
 	return value
 }
 
-// thisProcess describes this process. It makes several system calls.
+// thisProcess returns the PID, program name, host name and host address of this process. Each call costs several system calls.
 func thisProcess() process {
 	p := process{PID: os.Getpid(), Address: hostAddress()}
 	p.Host, _ = os.Hostname() // empty if unknown
@@ -106,8 +106,8 @@ func hostAddress() string {
 	return ""
 }
 
-// parseRecord decodes the value of a lock's key. ok is false if the value is not a record, for
-// example because another client library has written it.
+// parseRecord decodes the JSON that a client stores in its lock key. ok is false if the value has another format, for example because
+// another client library has written it.
 func parseRecord(value []byte) (r record, ok bool) {
 	if json.Unmarshal(value, &r) != nil {
 		return record{}, false

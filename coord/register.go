@@ -69,7 +69,7 @@ func register(ctx context.Context, s kv.Store, key, value string, o *options) er
 			return cmp.Or(context.Cause(ctx), err)
 		}
 		o.log.WarnContext(ctx, "the registered key was deleted; creating it again", "key", key)
-		// Another client can have written the key since the deletion. Its value must not be overwritten.
+		// Create the key only if it is still missing. If another client has written the key since the deletion, that value must stay.
 		t.Compare = []kv.Compare{{Key: []byte(key), Target: kv.CompareCreate}}
 	}
 }

@@ -18,7 +18,7 @@ type retryPolicy struct {
 	maxAttempts     int64 // 0 means no limit
 }
 
-// The delays of [Queue.Work] without the option [RetryDelay].
+// These are the first and the longest delay before [Queue.Work] retries a failed job. The option [RetryDelay] overrides them.
 const (
 	defaultFirstDelay = 100 * time.Millisecond
 	defaultMaxDelay   = time.Minute
@@ -204,7 +204,7 @@ func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, mor
 	return err
 }
 
-// maxReason limits the bytes of an error that are stored with a job.
+// maxReason is the maximum length in bytes of the error message that is stored with a failed job.
 const maxReason = 500
 
 func shortReason(reason string) []byte {

@@ -71,8 +71,8 @@ func newConfig(opts []Option) config {
 // An unknown name or an empty value is an error. If two options set the same name, the last one counts.
 func Set(name, value string) Option { return func(c *config) { c.values[name] = value } }
 
-// Cluster sets the name of the cluster. Copies with the same cluster name and the same secret form one cluster. Without a cluster
-// name, the member is a single store.
+// Cluster sets the name of the cluster. Instances of the application with the same cluster name and secret form one cluster. Without a
+// cluster name, the member runs as a standalone store.
 func Cluster(name string) Option { return Set("cluster", name) }
 
 // Name sets the name of this member. Each copy of the program needs its own name.

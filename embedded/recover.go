@@ -12,9 +12,9 @@ import (
 type Recovery struct {
 	// Dir is the data directory of the member.
 	Dir string
-	// Status contains the number of keys and the revision.
+	// Status contains the key count and the revision of the recovered data.
 	Status kv.Status
-	// LastIndex is the index of the last log entry that is kept.
+	// LastIndex is the index of the last Raft log entry that the recovery keeps.
 	LastIndex kv.Index
 	// Left is true if this member had already left its cluster. Another directory then has newer data.
 	Left bool

@@ -20,7 +20,8 @@ type Backup struct {
 	Location string
 	// IdentityFile contains the private key for encrypted backups.
 	IdentityFile string
-	// At selects the state of scheduled backups at this time, rounded down to a second. The zero value selects the newest state.
+	// At is the point in time to restore, if Location contains scheduled backups. It is rounded down to a second. The zero value
+	// restores the newest state.
 	At time.Time
 	// NewestAccess restores the tokens, users and roles from the newest backup state, even if [Backup.At] selects an earlier time for
 	// the data.
@@ -29,7 +30,7 @@ type Backup struct {
 	ClusterID string
 }
 
-// args returns the equivalent flags of 'concord backup restore'.
+// args converts the options in b to command-line flags for 'concord backup restore'.
 func (b Backup) args() (args []string) {
 	if b.IdentityFile != "" {
 		args = append(args, "--identity", b.IdentityFile)
@@ -56,10 +57,10 @@ type Restored struct {
 	Report string
 }
 
-// Restore creates the data directory of a new cluster from a backup, as 'concord backup restore' does. Pass the options of [Run]; they
-// determine the name of the member and its directory. The directory must be empty or missing. Package concord can also open it.
+// Restore creates the data directory of a new cluster from a backup, like 'concord backup restore'. Pass the options of [Run]; they
+// determine the member's name and directory. The directory must be empty or missing. Package concord can also open it.
 //
-// Stop all copies of the old cluster first, and restore only one copy. Run that copy, and then run the others with empty directories.
+// First stop all members of the old cluster. Restore only one member and start it. Then start the others with empty directories.
 func Restore(ctx context.Context, from Backup, opts ...Option) (Restored, error) {
 	s, err := settings.ForProgram(newConfig(opts).values)
 	if err != nil {

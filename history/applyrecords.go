@@ -111,9 +111,9 @@ func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision
 	}
 }
 
-// restoredEntries updates the list of keys that 'concord apply' manages, after an undo has reverted some keys. A reverted key gets its
-// entry from the old list (record.Old), with updated revisions. Other keys keep their current entries (record.New). See package
-// applyrecord.
+// restoredEntries returns the list of keys that 'concord apply' manages, as it must be after an undo. record.Old is the earlier list,
+// and record.New is the current one. Keys that the undo has reverted get their earlier entries back, with updated revisions. Other keys
+// keep their current entries. See package applyrecord.
 func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries []applyrecord.Entry, changed bool) {
 	find := func(key []byte) *Change {
 		if i, ok := slices.BinarySearchFunc(written, key, func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }); ok {

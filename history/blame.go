@@ -30,7 +30,7 @@ type BlameResult struct {
 	Gaps []kv.HistoryGap
 	// Next is the key at which the rest starts, or nil.
 	Next []byte
-	// Hidden is the number of omitted keys below [kv.ReservedPrefix].
+	// Hidden counts the keys that were left out of the result because they start with [kv.ReservedPrefix].
 	Hidden int
 }
 
@@ -38,7 +38,8 @@ type BlameResult struct {
 type LastChange struct {
 	Key      []byte
 	Revision kv.Revision
-	// Record contains the time and the author of the put, but no changes. It is nil if the journal lacks the record of this revision.
+	// Record gives the time and the author of the put; its list of changed keys is left empty. Record is nil if this revision is
+	// missing from the history.
 	Record *kv.HistoryRecord
 }
 

@@ -76,8 +76,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// A schema may have rejected the deletion of a required key, although the complete undo is valid. Call p.Violations for its
-			// side effect: it exempts such deletions from validation (p.exempt). Then retry.
+			// A schema can reject one batch for deleting a required key, even if the undo as a whole is valid. As a side effect,
+			// p.Violations exempts such deletions from validation (p.exempt). Call it, then retry the batch.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -125,8 +125,8 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// Set author.Reverts only if all undone revisions belong to a single change. A large change spans several revisions. Its later
-	// revisions point to its first revision through Author.Continues.
+	// Set author.Reverts only if the undo covers a single change. One large change can span several revisions. So check that
+	// Author.Continues links every later revision to the oldest one, p.Records[n-1].
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision

@@ -97,8 +97,8 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	return e
 }
 
-// repeats reports whether two writes of the same value count as one, judging by their authors. Both must come from the same client,
-// which must not be anonymous. later.Message must be empty or equal to first.Message.
+// repeats compares the authors of two writes of the same value, and reports whether the later write merely repeats the first. Both
+// authors must be the same identified client. The later author must give the same message as the first, or none.
 func repeats(later, first *kv.Author) bool {
 	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
 		(later.Message == "" || later.Message == first.Message)
@@ -108,8 +108,8 @@ func repeats(later, first *kv.Author) bool {
 // journal. For more keys, readOthers sends one query for their whole range.
 const indexedKeys = 16
 
-// readOthers searches the history for changes of the given keys that are not being undone. The keys must be sorted. It returns the
-// revision ranges that are missing from the history.
+// readOthers searches the history for the other changes of the given keys: the changes that this undo does not revert. The keys must be
+// sorted. It returns the revision ranges that are missing from the history.
 func (p *Plan) readOthers(ctx context.Context, keys []*keyUndo) (gaps []kv.HistoryGap, _ error) {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k *keyUndo) bool {
 		return p.Request.Force || k.oldest().revision >= p.Request.Base || !k.needsRecords()

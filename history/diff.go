@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DiffRequest selects two states of a range of keys.
+// DiffRequest selects a range of keys, and the two revisions at which these keys are compared.
 type DiffRequest struct {
 	// Key and End select the keys, see [kv.Range]. Keys below [kv.ReservedPrefix] are omitted, unless Key starts
 	// with this prefix.
@@ -19,7 +19,7 @@ type DiffRequest struct {
 	// Limit is the maximum number of keys in the result, including keys whose state is unknown; 0 means no limit. If Limit is set, the
 	// result also ends when its size reaches [kv.HistoryPageBytes].
 	Limit int
-	// Start is the [Difference.Next] of the previous result, or nil.
+	// Start is nil for the first page of the result. To get the next page, set it to [Difference.Next] of the previous page.
 	Start []byte
 	// Reserve is called as the result grows, with its total size in bytes. It can return an error to limit the memory use. If it is
 	// nil, there is no limit.
@@ -38,7 +38,7 @@ type Difference struct {
 	Gaps []kv.HistoryGap
 	// Next is the key at which the next page starts if [DiffRequest.Limit] was reached. Otherwise it is nil.
 	Next []byte
-	// Hidden is the number of omitted keys below [kv.ReservedPrefix].
+	// Hidden counts the keys that were left out of the result because they start with [kv.ReservedPrefix].
 	Hidden int
 }
 

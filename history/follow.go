@@ -55,7 +55,8 @@ type Batch struct {
 	Gaps []kv.HistoryGap
 	// Entries contains the records, oldest first.
 	Entries []Entry
-	// Position is the position after the batch. More is true if the batch ends before the latest revision.
+	// Position is the place in the history from which a [Follower] can resume after this batch. More is true if the batch ends before
+	// the latest revision.
 	Position Position
 	More     bool
 }
@@ -68,7 +69,8 @@ type Follower struct {
 	// span is the number of revisions that the next batch covers. The history returns the newest record first, but a Follower returns the
 	// oldest first. It must therefore hold a whole batch in memory, and span limits the size of that batch.
 	span kv.Revision
-	// gaps contains the ranges of missing records that the last history query has returned, so that they are not reported twice.
+	// gaps contains the gaps in the history that the previous query has found. The Follower remembers them so that it does not report
+	// them twice.
 	gaps []kv.HistoryGap
 }
 
@@ -76,11 +78,11 @@ type Follower struct {
 // can exceed this limit.
 const followItems = 20_000
 
-// NewFollower returns a Follower for the history records that match q, after the given position. It ignores all revision fields of q,
-// and q.Limit.
+// NewFollower returns a Follower for the history records that match q, after the given position. It ignores q.Limit and all revision
+// fields of q.
 //
-// If the cluster has since begun a new history, the Follower reports a gap and reads the new history from its start. If h is a network
-// client, and records have expired on one member, the Follower tries the client's other endpoints.
+// If the history has since restarted, as after a disaster recovery, the Follower reports a gap and reads from the new start. If h is a
+// network client, and records have expired on one member, the Follower tries the other endpoints.
 func NewFollower(h kv.History, q kv.HistoryQuery, after Position) *Follower {
 	q.Revisions, q.Limit, q.Continue, q.Level = nil, kv.MaxHistoryLimit, "", kv.Strong
 	return &Follower{journal: h, query: q, at: after, span: 1000}
@@ -174,8 +176,8 @@ func (b *Batch) add(records []kv.HistoryRecord) {
 	}
 }
 
-// read returns the next batch of history records, newest first. The batch starts at the revision "from". The first result is the
-// revision at which the batch ends. No record is truncated.
+// read returns the next batch of history records. The batch covers the revisions [from, last], and is sorted newest first. No record is
+// truncated.
 func (f *Follower) read(
 	ctx context.Context, from, latest kv.Revision,
 ) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {
@@ -201,8 +203,8 @@ func (f *Follower) read(
 	return q.MaxRevision, p.records, p.gaps, err
 }
 
-// part is the combined result of one paginated history query. Its field "items" counts the records plus their key changes, so that the
-// memory use can be limited.
+// part collects the pages of one history query. To limit the memory use, part.items tracks their size: each history record counts as
+// one, and so does each key change in a record.
 type part struct {
 	records []kv.HistoryRecord
 	gaps    []kv.HistoryGap

@@ -44,7 +44,8 @@ type lastChange struct {
 	// The search reads the history backwards, so it finds each undo before the original change. The field "open" lists the undos whose
 	// original change has not been found yet.
 	open []*ownChange
-	// seen is the set of changes that were already examined. A change can span several revisions, and is identified by the first one.
+	// seen contains the first revision of each change that the search has already examined. A change, such as an import, can span
+	// several revisions.
 	seen map[kv.Revision]bool
 	// undone lists the key changes that the caller's undo operations have made, newest first. It grows as the history is read
 	// backwards.

@@ -41,7 +41,8 @@ func (e *NotRecordedError) Unwrap() error { return e.Err }
 // NewReader returns a Reader for s.
 func NewReader(s Store) *Reader { return &Reader{store: s, unknown: map[string]kv.Omission{}} }
 
-// Range implements [kv.KV]. It returns [kv.ErrCompacted] only if the store has no journal.
+// Range implements [kv.KV]. It reads a compacted revision from the store's change history on disk. It returns [kv.ErrCompacted] only if
+// the store keeps no such history.
 func (r *Reader) Range(ctx context.Context, read kv.Range) (kv.RangeResult, error) {
 	res, compacted := r.store.Range(ctx, read)
 	if !errors.Is(compacted, kv.ErrCompacted) {
@@ -92,8 +93,8 @@ func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 
 // Err returns an error that wraps [kv.ErrHistoryGap] if earlier reads may have missed keys because the history is incomplete.
 //
-// Even without an error, a range read may have missed keys with a lease or TTL. These keys are recorded separately ([kv.SeriesBusy]).
-// [Reader.Missing] also lists the gaps in those records.
+// Even if Err returns nil, a range read may have missed keys with a lease or TTL. These keys have a separate history ([kv.SeriesBusy]).
+// Use [Reader.Missing] to see the gaps in both histories.
 func (r *Reader) Err() error {
 	unknown, gaps := r.Missing()
 	r.mu.Lock()

@@ -71,8 +71,8 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// The service instance would have no lease, no TTL and no health check after the undo. Allow this only if it was already so before
-	// the undo. A client can create such an instance by writing its keys directly.
+	// After the undo, nothing would remove this service instance when it fails: it would have no lease, TTL or health check. Allow this
+	// only if the instance already lacks all three. That is possible if a client has written its keys directly.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
 	return !hasNeither
 }

@@ -46,7 +46,8 @@ type UndoRequest struct {
 	// Limits are the store's limits for one transaction. By default, they are requested from the store if it has a method
 	// RequestLimits, as the network client does. Otherwise the defaults of [kv.Limits] apply.
 	Limits kv.Limits
-	// Reserve limits the memory for the plan; nil means no limit. It is called with the total size so far.
+	// Reserve lets the caller limit the memory that planning the undo uses. It is called with the number of bytes needed so far. nil
+	// means no limit.
 	Reserve func(bytes int64) error
 }
 
@@ -76,7 +77,7 @@ const (
 	// Unverified means that the history has a gap, so it is unknown whether the key was changed again later. [UndoRequest.Force]
 	// overrides both Unverified and [Changed].
 	Unverified Reason = "unverified"
-	// Unchecked: the key belongs to a service instance that would be left without its health check.
+	// Unchecked: the undo skips the key, because reverting it would leave a service instance without its health check.
 	Unchecked Reason = "unchecked"
 )
 
@@ -103,8 +104,8 @@ type Skipped struct {
 
 // Plan contains the writes of an undo. It is not safe for concurrent use.
 type Plan struct {
-	// Request is the original request, with its fields Base and Limits filled in. For a request to undo the caller's last change,
-	// Request.Revisions is filled in too.
+	// Request is the request from which the plan was made. Planning fills in Request.Base and Request.Limits. If the caller asked to
+	// undo its own last change, planning also fills in Request.Revisions.
 	Request UndoRequest
 	// Records contains the history record of each revision to undo, with its time and author, newest first.
 	Records []kv.HistoryRecord
@@ -134,7 +135,8 @@ type Plan struct {
 	// partOf is set if the undo reverts only a part of a larger change, such as some transactions of an import. It is the first
 	// revision of that larger change.
 	partOf kv.Revision
-	// exempt contains the keys that a schema requires, but that the undo may delete. It is nil until Violations is called.
+	// exempt contains the keys that this undo may delete even though their schema marks them as required. It is nil until Violations is
+	// called.
 	exempt schemaplan.Exempt
 }
 

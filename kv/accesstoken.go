@@ -181,10 +181,9 @@ type NewAccessToken struct {
 //
 // Changes of access tokens do not change [AuthStatus.Revision].
 type AccessTokenStore interface {
-	// CreateToken registers an access token. The caller needs the right [ManageAuth],
-	// and the role root to create a token with that role. Possible errors are
-	// [ErrTokenExists], [ErrRoleNotFound], [ErrTooManyTokens], and
-	// [ErrInvalidAuthManagement] for a permission without a key.
+	// CreateToken registers an access token. The caller needs the right [ManageAuth]. Only a caller with the role root can create a
+	// token with the role root. Possible errors are [ErrTokenExists], [ErrRoleNotFound] and [ErrTooManyTokens]. A permission without a
+	// key causes [ErrInvalidAuthManagement].
 	CreateToken(ctx context.Context, t NewAccessToken) (AccessToken, Header, error)
 	// AccessTokens returns the access tokens: first those with a name, sorted by name, then the
 	// others, sorted by ID. The caller needs the right [ManageAuth]. Without this right, an access

@@ -65,15 +65,14 @@ type Autopilot struct {
 // AutopilotStatus contains the settings of the autopilot and the next change that it plans.
 type AutopilotStatus struct {
 	Autopilot
-	// Leader is the leader, on which the autopilot runs. If there is no leader, it is
-	// 0, and Judgement is empty.
+	// Leader is the ID of the Raft leader, which runs the autopilot. Without a leader, the ID is 0 and the field Judgement is empty.
 	Leader MemberID
 	// Judgement describes the next change by the autopilot and its reason, or why a
 	// change is not possible. It is empty if no change is necessary.
 	Judgement []string
 }
 
-// ReadSettings is an optional interface of a [Cluster] that returns and changes the [ReadRules].
+// ReadSettings gets and sets the [ReadRules]. A [Cluster] may implement this interface, but need not.
 type ReadSettings interface {
 	ReadRules(ctx context.Context) (ReadRules, error)
 	// ChangeReadRules applies the non-nil fields of c. An invalid value fails with the code [InvalidArgument]. The retention of old

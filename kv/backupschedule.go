@@ -93,7 +93,8 @@ func exactDuration(d time.Duration) string {
 	return d.String()
 }
 
-// StoredBackupSchedule is the schedule in the replicated state. It takes precedence over the settings of the members.
+// StoredBackupSchedule is the backup schedule that is stored in the replicated state. It takes precedence over each member's local
+// backup settings.
 type StoredBackupSchedule struct {
 	BackupSchedule
 	// Version counts how often the schedule was changed or removed.
@@ -154,7 +155,7 @@ type BackupReport struct {
 
 // BackupTest is the result of writing, reading, listing and deleting a small object in a destination.
 type BackupTest struct {
-	// Version is the [StoredBackupSchedule.Version] of the schedule that was tested.
+	// Version identifies the backup schedule whose destination was tested; see [StoredBackupSchedule.Version].
 	Version uint64
 	// Failure is empty if the test has succeeded.
 	Failure string

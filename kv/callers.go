@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// MaxTokenLimit is the maximum of each number in [TokenLimits].
+	// MaxTokenLimit is the highest value to which a limit in [TokenLimits] can be set.
 	MaxTokenLimit = 1_000_000_000
 	// MaxCallers is the maximum length of [CallerReport.Callers].
 	MaxCallers = 1000
@@ -89,7 +89,7 @@ type LeaseRules struct {
 	Protect bool
 }
 
-// CallerAdmin reports and limits the callers of a cluster. Changes need feature level 3.
+// CallerAdmin reports how much load each client causes, and sets limits for clients. Changing a limit needs feature level 3.
 type CallerAdmin interface {
 	// Callers reports the load that each caller causes. It requires the [ReadTelemetry] right, and works without a quorum.
 	Callers(ctx context.Context) (CallerReport, error)

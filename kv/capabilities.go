@@ -13,8 +13,8 @@ import (
 //
 // Do not add fields. Package internal/keys/wiring describes the one way to add a function of a member.
 type Capabilities struct {
-	// Owner is the store or cluster that these capabilities describe. [CapabilitiesOf] uses Owner to recognize a wrapper type that has
-	// only inherited the Capabilities method from an embedded store.
+	// Owner is the store or cluster that these capabilities describe. A wrapper that embeds a store inherits the store's Capabilities
+	// method. [CapabilitiesOf] detects such a wrapper because it differs from Owner.
 	Owner any
 
 	// Auth stores users and roles, and checks the permissions of clients. If Auth is nil,
@@ -32,7 +32,7 @@ type Capabilities struct {
 	ClusterAdmin ClusterAdmin
 	// Autopilot reads and sets the settings of the autopilot, which manages the members.
 	Autopilot AutopilotAdmin
-	// ReadSettings returns and changes the settings for reads.
+	// ReadSettings gets and sets the settings that control how reads are served.
 	ReadSettings ReadSettings
 	// Alarms raises and clears alarms.
 	Alarms AlarmAdmin
@@ -47,8 +47,7 @@ type Capabilities struct {
 	Stats StatsReporter
 	// ServerStats lets the API server pass its statistics to the member.
 	ServerStats ServerStatsSink
-	// Observe registers an observer and a callback with the member. The callback runs after each API call. The returned function
-	// unregisters both.
+	// Observe makes the member report its events to o, and call count after each API call. Calling stop ends both.
 	Observe func(o observe.Observer, count func(observe.API)) (stop func())
 	// ReportLimit passes an event about one of the server's limits to all observers of the member.
 	ReportLimit func(observe.Limit)
@@ -72,12 +71,12 @@ type Capabilities struct {
 	// of its access token. For the role [RootName], it returns no permissions. It reads only local memory.
 	CallerPermissions func(ctx context.Context) (roles []string, permissions []Permission, err error)
 
-	// Callers reports and limits the callers of the cluster.
+	// Callers reports how much load each client causes, and sets limits for clients.
 	Callers CallerAdmin
 	// TokenLimits returns the limits of an access token. The argument mark identifies the token; see [TokenID.Mark]. The call reads only
 	// local memory.
 	TokenLimits func(mark uint64) (_ TokenLimits, exists bool)
-	// ReportCallers registers the function from which the member gets the load that each caller causes on the member's server.
+	// ReportCallers registers a callback, source. The member calls source to learn how much load each client causes on it.
 	ReportCallers func(source func() []CallerUsage)
 
 	// BackupScheduler reads and changes the stored backup schedule.

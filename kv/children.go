@@ -16,7 +16,7 @@ type ChildrenRequest struct {
 	After []byte
 	// Revision is the revision to read; 0 means the latest.
 	Revision Revision
-	// Limit is the maximum number of children; 0 means no limit.
+	// Limit is the maximum number of [Child] items to return; 0 means no limit.
 	Limit int
 	Level ReadLevel
 	// NoCount allows the store to skip counting the keys below each child prefix, such as "a/". [Child.Count] may then be 0 for these

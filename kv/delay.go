@@ -10,5 +10,6 @@ type delayKey struct{}
 // network client.
 func AllowDelay(ctx context.Context) context.Context { return context.WithValue(ctx, delayKey{}, true) }
 
-// DelayAllowed reports whether ctx comes from [AllowDelay].
+// DelayAllowed reports whether a lease renewal with this context may be delayed, to share a disk write with other renewals. See
+// [AllowDelay].
 func DelayAllowed(ctx context.Context) bool { return ctx.Value(delayKey{}) != nil }

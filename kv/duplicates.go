@@ -103,10 +103,10 @@ func conflict(changes []change) bool {
 	return false
 }
 
-// order returns the sort key of the delete operation c in a deleteHeap. If c is inside a nested transaction, this is that transaction's
-// index among the operations. Otherwise it is -1.
+// order returns the position of the nested transaction that contains the delete c, or -1 if c is not nested.
 //
-// c may delete a key that a nested transaction with a lower index has put; see checkDuplicates.
+// A deleteHeap sorts by this position, because it decides which puts conflict with c: a nested transaction may delete a key that an
+// earlier nested transaction puts. See checkDuplicates.
 func (c *change) order() int {
 	if c.nested {
 		return c.op

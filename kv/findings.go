@@ -155,8 +155,8 @@ func (m *MemberOverview) Findings() []Finding {
 
 func (o *Overview) dataFindings() (all findings) {
 	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
-	// Avoid reporting one problem twice. A member that has writes which the cluster has lost already reports "lost_writes". The
-	// resulting data mismatch needs no separate report.
+	// If the cluster has lost writes that a member still has, this member reports "lost_writes". Do not report the resulting data
+	// mismatch as a second problem.
 	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
 	for _, a := range o.Alarms {
 		subject := "the cluster"

@@ -63,8 +63,8 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = majorityAdvice(silent, h.Voters)
-		// Normally, the advice is to start the missing voters. This is harmful if a disaster recovery has created a second cluster from
-		// the same data. Starting the old voters would make that second cluster reject writes.
+		// Do not advise starting the missing voters if a disaster recovery has created a second cluster from the same data. Reviving
+		// the old cluster would make the recovered one reject writes.
 		if slices.ContainsFunc(o.Members, stoppedByConflict) {
 			h.Next = "select the data to keep before you start further members"
 		}

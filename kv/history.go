@@ -87,8 +87,8 @@ type HistoryChange struct {
 type HistoryStatus struct {
 	Header
 	HistorySettings
-	// Start and Started are the revision and the time at which history was enabled or the cluster was restored.
-	// The first record has the revision Start+1. Started is zero while history is disabled.
+	// Start is the revision at which history was enabled or the cluster was restored. Changes are recorded from revision Start+1 on.
+	// Started is the time of that event, or zero while history is disabled.
 	Start   Revision
 	Started time.Time
 	// Oldest is the time of the oldest key change in this member's history, or zero if there is none. Only ordinary changes
@@ -116,12 +116,12 @@ type JournalStats struct {
 // Copies remain in backups, in the snapshots and the Raft log until these are replaced, and in memory until
 // the next compaction.
 type PurgeResult struct {
-	// Header.Revision is the last revision that the purge covers.
+	// Header.Revision is the revision up to which values were purged from the history, inclusive.
 	Header
-	// Compacted is the oldest revision that the store still has in memory. A purge erases only the history on disk. Reads at this
-	// revision or later can therefore still return purged values. To erase those too, call [KV.Compact] with Header.Revision.
+	// Compacted is the oldest revision that the store still has in memory. Reads at Compacted or later can still return purged values,
+	// because a purge erases only the history on disk. To erase the values from memory too, call [KV.Compact] with Header.Revision.
 	Compacted Revision
-	// Pending contains the members that have not yet confirmed that they have removed the values from their journal files. These members
-	// rewrite the files as soon as they can.
+	// Pending lists the members that have not confirmed the purge yet, so their history files may still contain the purged values.
+	// These members rewrite the files as soon as they can.
 	Pending []Member
 }

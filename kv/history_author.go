@@ -57,8 +57,8 @@ const (
 	MaxAuthorMessage   = 1024
 )
 
-// Check returns an error with the code [InvalidArgument] if a field of a is too long, not UTF-8, or negative.
-// A store never rejects a write because of its author; it shortens the fields instead.
+// Check returns an [InvalidArgument] error if a text in the Author is too long or not UTF-8, or if a revision in it is negative. A
+// store is more lenient: it shortens the texts, and never rejects a write because of the Author.
 func (a Author) Check() error {
 	for _, f := range [...]struct {
 		name, text string

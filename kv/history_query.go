@@ -63,10 +63,10 @@ type HistoryQuery struct {
 	// Changes of other keys are removed from the returned records, and records that become empty are omitted. A query for a single key
 	// uses an index; other queries scan the history.
 	Key, End []byte
-	// Audit also returns changes of keys that the caller may not read. It needs the permission [ManageAuth], and implies NoValues.
+	// Audit makes the query include changes of keys that the caller may not read. It needs the right [ManageAuth], and implies
+	// NoValues. If Key is empty, administrative changes are included too.
 	//
-	// To get administrative changes, set Audit and leave Key empty. Your own administrative changes need no Audit: instead, set
-	// [HistoryQuery.Own], and add [SeriesAdmin] to the field Series.
+	// Without Audit, callers can still list their own administrative changes: set [HistoryQuery.Own], and add [SeriesAdmin] to Series.
 	Audit bool
 	// Series selects the series; 0 means all.
 	Series Series
@@ -119,7 +119,7 @@ type HistoryPage struct {
 	// Continue is the value of [HistoryQuery.Continue] that requests the next page. It is empty on the last page. A member limits the work
 	// for one page, so a page can have few or no records although more follow. The last page can be empty.
 	Continue string
-	// Hidden is the number of changes of keys that [HistoryQuery.HideRoutine] has omitted on this page.
+	// Hidden is the number of key changes left out of this page because [HistoryQuery.HideRoutine] is set.
 	Hidden int
 	// Restricted is true if the query asks for all keys (its Key is empty), but the caller may read only some of them.
 	Restricted bool
@@ -160,7 +160,7 @@ type KeyChange struct {
 	PrevSize, NewSize int
 	// Omitted is the reason why the history does not contain the values of this change. It is 0 if the history contains them.
 	Omitted Omission
-	// TTL is the time to live with which New was written, or 0 if New has no TTL.
+	// TTL is the time to live that this change has set for the key, or 0 if it has set none.
 	TTL time.Duration
 	// Expired is true if the key was deleted because its TTL or its lease had run out.
 	Expired bool
@@ -182,14 +182,15 @@ type Omission uint8
 
 // The reasons.
 const (
-	// ValueExcluded: the key had a prefix of [HistorySettings.Exclude].
+	// ValueExcluded means that the value was not recorded, because the key starts with a prefix that was listed in
+	// [HistorySettings.Exclude].
 	ValueExcluded Omission = iota + 1
 	// ValuePurged: [History.Purge] has removed the value.
 	ValuePurged
 	// ValueInGap: the key was changed, or may have been changed, in a [HistoryGap].
 	ValueInGap
-	// ValueTooLarge: the values of this revision were too large for the disk space that the history allots to such records; see
-	// [Series].
+	// ValueTooLarge: the values of this revision did not fit into the history's disk budget. Each class of changes has its own budget;
+	// see [Series].
 	ValueTooLarge
 )
 
@@ -273,7 +274,7 @@ type GapReason uint8
 
 // The causes of gaps.
 const (
-	// GapDisabled: the revisions are from before [HistoryStatus.Start], at which the recording of the history began.
+	// GapDisabled: the history was not being recorded yet. The revisions are older than [HistoryStatus.Start].
 	GapDisabled GapReason = iota + 1
 	// GapExpired: the history records were deleted because the history exceeded its maximum age or size.
 	GapExpired

@@ -21,5 +21,5 @@ type LevelAdmin interface {
 	RaiseLevel(ctx context.Context, level uint32) error
 }
 
-// ErrLevelTooLow means that a function needs a higher feature level; see [LevelAdmin].
+// ErrLevelTooLow means that the requested operation is unavailable until the cluster's feature level is raised; see [LevelAdmin].
 var ErrLevelTooLow = &Error{Code: FailedPrecondition, Message: "the feature level of the cluster is too low"}

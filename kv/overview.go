@@ -62,7 +62,7 @@ type MemberOverview struct {
 	// normal under load, because the members report at slightly different times.
 	Lag    Index
 	Behind time.Duration
-	// OtherSecret is true if the process at the address of the member has another cluster secret.
+	// OtherSecret is true if the process at this member's address uses a secret that differs from this cluster's.
 	OtherSecret bool
 	// Clock is the clock offset of the member, or nil if unknown. It is positive if the member is ahead of the member that collected
 	// the reports ([Overview.Asked]).
@@ -107,8 +107,8 @@ type MemberReport struct {
 	DiskFull, DiskStalled bool
 	// MemoryLimit is the memory limit in bytes; 0 means none. MemoryUsed is the memory that counts towards it.
 	//
-	// MemoryFull is true if the limit is reached. If [Status.Blocked] is also true, this member receives no more changes. Otherwise, if
-	// this member is a voter, the whole cluster rejects writes that add data.
+	// MemoryFull is true if the limit is reached. A full member with [Status.Blocked] receives no more changes. A full voter without
+	// Status.Blocked makes the whole cluster reject writes that add data.
 	MemoryLimit, MemoryUsed int64
 	MemoryFull              bool
 	// Copy is the progress of the snapshot that the member is receiving from the leader, or nil if it is receiving none.

@@ -9,12 +9,13 @@ import (
 // ConfigReader is a report in which an application states which configuration keys it reads, and which revision it uses. It does not
 // contain the values of these keys.
 type ConfigReader struct {
-	// ID distinguishes several [ConfigReader] reports of the same user or token. It consists of 1 to 64 letters and digits.
+	// ID identifies this report among the reports sent by the same user or token. It consists of 1 to 64 letters and digits.
 	ID string `json:"id,omitempty"`
 	// Caller is the authenticated user or token that sent the report. The member sets this field; the reporting program supplies all
 	// others.
 	Caller string `json:"caller,omitempty"`
-	// Name is the name of the program. Instance describes the process.
+	// Name is the name of the program that reads the configuration. Instance says which running copy of that program has sent this
+	// report.
 	Name     string `json:"name"`
 	Instance string `json:"instance,omitempty"`
 	// Prefixes and Keys are what the program reads.

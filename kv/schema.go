@@ -36,8 +36,9 @@ type Schema struct {
 	Document string
 	// Warn makes the member accept writes that violate the schema. The member only counts and logs the violations.
 	Warn bool
-	// Strict validates all keys under the prefix together. A write is accepted only if the resulting keys match the schema, or if no
-	// keys remain. The exemptions listed at [Schema], such as range deletions, do not apply. Strict needs feature level 4.
+	// Strict makes the cluster validate the whole prefix on each write. After the write, the keys under the prefix must together match
+	// the schema, or the prefix must be empty. This includes the writes that [Schema] lists as exempt, such as range deletions. Strict
+	// needs feature level 4.
 	Strict bool
 }
 
@@ -48,8 +49,8 @@ type Violation struct {
 	Rule, Expected string
 	// Warn is true if the violation does not prevent the write.
 	Warn bool
-	// OptionalMap is set if the write deletes a required key whose parent is optional. It is the key prefix of the nearest such parent.
-	// For example, a schema may allow "tls/" to be absent as a whole, but otherwise require "tls/cert".
+	// OptionalMap is set if the write deletes a required key inside an optional section. It is the key prefix of the innermost such
+	// section. For example, it is "tls/" if "tls/cert" is required, but "tls/" may be absent as a whole.
 	OptionalMap string
 }
 
@@ -73,7 +74,7 @@ type SchemaCompiler func(Schema) (check func(*Op) *Violation, err error)
 type SchemaAdmin interface {
 	// Schemas returns the schemas without their documents, sorted by prefix.
 	Schemas(ctx context.Context) ([]Schema, error)
-	// Schema returns [ErrSchemaNotFound] unless exactly this prefix has a schema.
+	// Schema returns the schema that was set for exactly this prefix, or [ErrSchemaNotFound].
 	Schema(ctx context.Context, prefix string) (Schema, error)
 	// SetSchema creates or replaces a schema. Existing keys are checked only if the schema is strict. Schemas cannot be nested: SetSchema
 	// fails if the prefix lies inside the prefix of another schema, or the reverse. If s replaces a strict schema, the new schema is strict

@@ -83,7 +83,7 @@ type ApplyStats struct {
 	// each batch of entries.
 	Entries uint64
 	Batches DurationHistogram
-	// Slow is the number of batches that took longer than [SlowApplyThreshold].
+	// Slow counts the batches of log entries that took longer than [SlowApplyThreshold] to apply.
 	Slow uint64
 }
 

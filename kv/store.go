@@ -147,8 +147,7 @@ type WatchRequest struct {
 	// timeouts, because it has no leader or cannot write its Raft log.
 	// A watch of package client does not end: the client continues it on another member.
 	RequireLeader bool
-	// Progress is the time without a batch after which the watch yields a progress
-	// notification; 0 means never.
+	// Progress makes the watch yield a progress notification after it has yielded nothing for this long. 0 means never.
 	Progress time.Duration
 	// ProgressRequests is an optional channel. Each value requests a progress notification.
 	// The watch yields the notification after all changes up to the current revision.

@@ -32,8 +32,8 @@ type StoreView struct {
 	Versions func(to Revision, yield func(sub int64, ev Event) bool) error
 	// Range reads keys at the revision of this view or at an older readable revision.
 	Range func(r *Range) (RangeResult, error)
-	// Scratch is the directory in which the user of the view creates large temporary files. If
-	// Scratch is empty, use the temporary directory of the operating system.
+	// Scratch is the directory for any large temporary files that the caller needs while it reads this view of the store. Empty means
+	// the temporary directory of the operating system.
 	Scratch string
 	// Close releases the view.
 	Close func()

@@ -45,7 +45,7 @@ var apiNames = [...]string{
 	"api.authenticate", "api.auth", "api.member", "api.snapshot",
 }
 
-// OpCount is the number of values of Op, which are 1 to OpCount.
+// OpCount is the number of [Op] constants. They are numbered from 1 to OpCount.
 const OpCount = int(OpSnapshot)
 
 // String returns the name of the operation, as in "put".
@@ -68,7 +68,7 @@ type API struct {
 	// watch, until the watch was established.
 	Start    time.Time
 	Duration time.Duration
-	// Phases is set only for a write that this member has applied.
+	// Phases says when each step of a write ended. It is set only if this member has applied the write.
 	Phases Phases
 	// Keys is the number of operations of a write, or the number of keys that a read returned.
 	Keys int
@@ -96,6 +96,6 @@ type Phases struct {
 	Committed time.Duration
 	// Applied: this member has applied the entry.
 	Applied time.Duration
-	// Answered: the caller received the result. This is the duration of the whole call.
+	// Answered is the time from the start of the call until the caller received the result.
 	Answered time.Duration
 }

@@ -38,8 +38,8 @@ func (h *Hub) OnChange(f func(*Observer)) {
 
 var none = [1]Observer{}
 
-// Load returns an Observer that passes each event to all observers. Its function for a type of
-// event is nil if no observer has this function. The result is never nil.
+// Load returns one Observer that forwards events to all registered observers. The result is never nil. Its callback for a type of event
+// is nil if no observer handles that type.
 func (h *Hub) Load() *Observer {
 	if o := h.combined.Load(); o != nil {
 		return o

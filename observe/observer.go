@@ -28,7 +28,7 @@ type Observer struct {
 	Transport func(Transport)
 	// Membership is called after a change of the members was applied.
 	Membership func(Membership)
-	// Watch is called for events of the watches of this member.
+	// Watch is called when something happens to a watch that this member serves; [WatchKind] lists the cases.
 	Watch func(Watch)
 	// Lease is called after a lease was granted, renewed, revoked or expired. Each member
 	// reports all leases.

@@ -65,8 +65,8 @@ const expiryName = "ttl.cleanup"
 
 // Expiry is the deletion of keys whose TTL has expired.
 type Expiry struct {
-	// Keys is the number of keys whose TTL has expired. It includes keys that were not deleted because
-	// a new put arrived first.
+	// Keys is the number of keys that were found to be expired. A key counts even if it survived because a client wrote it again just
+	// before the deletion.
 	Keys     int
 	Revision int64
 	// Duration is the time to apply the log entry.
@@ -139,8 +139,8 @@ type Limit struct {
 	// Who is the user, token or address whose request was rejected. It is empty if the limit
 	// applies to all callers.
 	Who string
-	// Value is the value that reached the limit, and Max is the limit. Both are 0 if the limit
-	// is not a single number.
+	// Value is the measured amount that reached the limit, and Max is the limit. Both are 0 for a limit that cannot be expressed as one
+	// number.
 	Value, Max int64
 }
 

@@ -39,8 +39,8 @@ type Config struct {
 	// TLS is the TLS configuration of the server; nil means no TLS. Listeners that were wrapped with [Listen] use their own
 	// configuration instead. The Server sets NextProtos.
 	TLS *tls.Config
-	// Logger is the logger; default: no log output. Its handler is called in the background, so it cannot block the server.
-	// If it falls behind by thousands of records, further records are lost, and a warning reports their number.
+	// Logger receives the server's log messages; default: no log output. Messages are written in the background, so a slow Logger
+	// cannot block the server. If thousands of messages are waiting, further ones are dropped, and a warning reports how many.
 	Logger *slog.Logger
 	// LogLevel is the log level of Logger. If LogLevel is not nil, clients can access it. To read
 	// the level, a client needs the right to read telemetry. To change the level, it needs the
@@ -91,8 +91,7 @@ type EtcdConfig struct {
 
 // Tracing records traces of calls.
 type Tracing interface {
-	// Registrar returns a registrar that registers services with s, and traces the
-	// calls to these services.
+	// Registrar wraps s. Each gRPC service that is registered through the wrapper has its calls traced.
 	Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar
 	// Handler returns a handler that traces the requests to next.
 	Handler(next http.Handler) http.Handler

@@ -58,7 +58,7 @@ func (s *Server) serverStats() kv.ServerStats {
 	}
 }
 
-// reservedBytes returns the memory for requests and responses in progress.
+// reservedBytes returns how much memory is currently reserved for requests and responses in progress.
 func (s *Server) reservedBytes() int64 {
 	l := s.limits
 	return l.Results.Used() + l.Requests.Used() + l.Usage().IncompleteBytes + limits.RequestCopies*s.gate.InFlightBytes()

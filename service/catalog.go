@@ -18,7 +18,7 @@ type Service struct {
 	// MassFailure is true if more than half of the instances have failed within seconds. [Service.Healthy]
 	// then also returns the failed instances, for at most five minutes.
 	MassFailure bool `json:"mass_failure"`
-	// Invalid contains the keys of the service that do not contain a valid instance, sorted by key.
+	// Invalid lists this service's store keys whose values are not valid instance descriptions. It is sorted by key.
 	Invalid []InvalidKey `json:"invalid,omitempty"`
 	// Stopped contains the disabled instances that are not registered at present, sorted by ID.
 	Stopped []StoppedInstance `json:"stopped,omitempty"`
@@ -28,7 +28,7 @@ type Service struct {
 	Crashed []Instance `json:"crashed,omitempty"`
 }
 
-// StoppedInstance is a disabled instance that is not registered. It is still disabled when it registers again.
+// StoppedInstance is a service instance that was disabled, and is currently not registered. If it registers again, it stays disabled.
 type StoppedInstance struct {
 	ID     string `json:"id"`
 	Reason string `json:"reason"`

@@ -11,7 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// completeHTTP validates the fields for HTTP and TLS, and converts them to their canonical form. The URL must be valid.
+// completeHTTP validates the HTTP and TLS options of the health check, and converts them to their canonical form. The caller must have
+// validated c.URL.
 func (c *Check) completeHTTP() (err error) {
 	scheme, _, _ := strings.Cut(strings.ToLower(c.URL), ":")
 	switch {

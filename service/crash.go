@@ -26,7 +26,8 @@ func ReportCrash(ctx context.Context, s kv.KV, in Instance, reason, output strin
 	return err
 }
 
-// parseCrash returns the instance that a crash key describes, or nil if the key is invalid.
+// parseCrash decodes the stored record of a crashed service instance, and returns the instance in the state Down. It returns nil if the
+// record is invalid.
 func parseCrash(r servicekey.Ref, value []byte) *Instance {
 	crash := servicekey.ParseCrash(value)
 	in, err := parseInstance(r, crash.Instance)
@@ -37,7 +38,7 @@ func parseCrash(r servicekey.Ref, value []byte) *Instance {
 	return &in
 }
 
-// timeOf converts Unix milliseconds, of which 0 means unknown.
+// timeOf converts Unix milliseconds to a time in UTC. The input 0 means unknown, and gives the zero Time.
 func timeOf(millis int64) time.Time {
 	if millis == 0 {
 		return time.Time{}

@@ -46,7 +46,7 @@ func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error
 // Most lookups then need only one read.
 const firstPage = 5000
 
-// levelOf returns the optional read level of a call.
+// levelOf returns the read level that was passed as an optional argument. The default is [kv.Strong].
 func levelOf(level []kv.ReadLevel) kv.ReadLevel {
 	if len(level) > 0 {
 		return level[0]
@@ -132,7 +132,8 @@ func halved(before, after Service) bool {
 	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
 }
 
-// watcher receives the changes of one service in the background, while the caller of Watch is busy.
+// watcher keeps a local copy of one service up to date for Watch. It runs in the background, so it receives changes even while the
+// caller of Watch processes an earlier result.
 type watcher struct {
 	name    string
 	changed chan struct{} // closed when follow has returned

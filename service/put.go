@@ -164,8 +164,8 @@ func DryRun(ctx context.Context, s kv.Store, in Instance) error {
 	if err != nil {
 		return err
 	}
-	// Check the permissions without writing anything. The store checks the permissions for both branches of a transaction. Without
-	// comparisons, it never executes the Failure branch.
+	// Check the permissions without writing anything, by placing the writes in the Failure branch. The store checks the permissions of
+	// both branches, but a transaction without comparisons never takes this one.
 	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0, servicekey.HealthValue{State: string(Unknown)})})
 	return explainPermission(in, err)
 }
@@ -214,7 +214,8 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 		return res.Revision, explainPermission(in, err)
 	}
 	r := in.ref()
-	// Delete the health check of an earlier registration with this ID, if the caller is permitted to.
+	// The new registration has no health check, so delete any check left by an earlier registration with this ID. Ignore a lack of
+	// permission.
 	if _, err = kv.Get(ctx, s, r.HealthKey(), kv.Strong); err == nil {
 		_, err = s.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{unchangedSince(r.InstanceKey(), res.Revision)},
@@ -224,11 +225,11 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 }
 
-// detachCheck keeps a health check from testing the old address after a service instance has moved. It acts only if the client lacks
-// the permission to delete the check.
+// detachCheck keeps a health check from testing the old address of a service instance that has moved. It acts only if the client may
+// not delete the check itself.
 //
-// It deletes the instance instead, and the next write recreates the instance. The leader then deletes the check, as it does with every
-// check that is older than its instance.
+// The leader deletes every check that is older than its instance. So detachCheck deletes the instance. The next write creates the
+// instance anew, and the leader then deletes the check.
 func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.HealthKey())
@@ -251,11 +252,11 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck tests whether an update keeps the address, port and health check of a service instance. If so, the instance can keep its
-// health state.
+// sameCheck decides whether an updated service instance can keep its health state. This requires the same address, port and health
+// check as before.
 //
-// The result is nil if they differ, or if the caller may not read them. Otherwise, it holds the conditions for the update's
-// transaction, which detect concurrent changes.
+// If so, it returns transaction conditions that protect the update against concurrent changes. It returns nil otherwise, or if the
+// caller may not read the stored instance.
 func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
@@ -275,9 +276,9 @@ func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) 
 	}, nil
 }
 
-// Deregister removes a service instance, even one that is only still listed after a crash or a mass failure. It returns
-// [ErrNotRegistered] if the instance does not exist. The leader deletes the instance's health check afterwards. A disabled instance
-// stays disabled if it registers again.
+// Deregister removes a service instance. This also works for an instance that remains listed after a crash or a mass failure. It
+// returns [ErrNotRegistered] if the instance does not exist. The leader deletes the instance's health check afterwards. A disabled
+// instance stays disabled if it registers again.
 func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 	ref, err := parseRef(name, id)
 	if err != nil {

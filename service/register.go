@@ -26,7 +26,8 @@ type Option func(*Registration)
 // TTL sets the time after which the instances disappear if the process crashes; default [DefaultTTL].
 func TTL(d time.Duration) Option { return func(r *Registration) { r.ttl = cmp.Or(d, DefaultTTL) } }
 
-// Logger sets the logger for failed renewals; default [slog.Default]. A blocked handler does not delay the renewals.
+// Logger sets the logger that reports failed renewals of the registration; default [slog.Default]. Renewals stay on time even if the
+// logger blocks.
 func Logger(l *slog.Logger) Option { return func(r *Registration) { r.log = l } }
 
 // Registration contains the service instances that this process has registered. All instances share one lease, so that one renewal is
@@ -86,8 +87,8 @@ func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Re
 
 func (r *Registration) leaseID() kv.LeaseID { return kv.LeaseID(r.lease.Load()) }
 
-// grant replaces the lease with a new lease, and adds all instances to r.missing. The caller
-// holds r.mu, unless the registration is new.
+// grant replaces r's lease with a new one, and marks all service instances to be written again (r.missing). The caller holds r.mu,
+// unless r is still being created.
 func (r *Registration) grant(ctx context.Context) error {
 	lease, err := r.store.Grant(ctx, kv.Grant{TTL: r.ttl})
 	if err != nil {

@@ -48,7 +48,7 @@ func (r *Registration) repair(ctx context.Context) error {
 	return nil
 }
 
-// repairBatch is the number of keys per read. Every server accepts a transaction of this size.
+// repairBatch is the number of instance keys that repair reads in one transaction. Every server accepts a transaction of this size.
 const repairBatch = 100
 
 // restore registers an instance again after its key has disappeared, unless a client has deregistered the instance.

@@ -28,7 +28,8 @@ func (in Instance) extension() string {
 
 func isExtendedTag(tag string) bool { return strings.ContainsAny(tag, " ,") }
 
-// requireSupport returns an error if the program of any member has a feature level below extendedLevel.
+// requireSupport returns an error if any member runs a version of Concord that is too old for the newer service features; see
+// extendedLevel. The argument feature appears only in the error message.
 func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 	supported, err := isSupported(ctx, s)
 	if supported || err != nil {
@@ -38,8 +39,8 @@ func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 	return kv.WithNextStep(err, "upgrade all members")
 }
 
-// isSupported reports whether all members run a program whose feature level is at least extendedLevel. It also returns true if s provides
-// no information about members.
+// isSupported reports whether all members support the newer service discovery features; see extendedLevel. It also returns true if s
+// provides no information about members.
 func isSupported(ctx context.Context, s kv.KV) (bool, error) {
 	switch cluster := s.(type) {
 	case interface {

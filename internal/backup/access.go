@@ -17,8 +17,8 @@ import (
 // Access contains the data of a [State] that decides who can use the cluster, such as its users, roles and tokens. It remains valid
 // after [State.Close].
 type Access struct {
-	// Restored is true if this data comes from a cluster that was itself restored from a backup. A missing credential is then no proof
-	// of a revocation: the credential may just be newer than that backup.
+	// Restored is true if this data comes from a cluster that was itself restored from a backup. If a user or token is missing here, it
+	// may then have been created after that backup, rather than revoked.
 	Restored bool
 
 	tables  *auth.Tables
@@ -27,7 +27,7 @@ type Access struct {
 	backups kv.BackupSchedule
 	revoked []string // the keys of package revokedkey
 
-	// The cluster time, the feature level and the revision of the state.
+	// These fields hold the cluster time, feature level and revision of the [State] from which this Access was taken.
 	time     kv.Time
 	level    uint32
 	revision kv.Revision
@@ -56,8 +56,8 @@ func (s *State) Access() (Access, error) {
 // tokens.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a copy that has no information about users, roles, tokens, JWT issuers and login rules. A restore does not
-// conclude from this that they were revoked; see [Ending].Later.
+// WithoutCredentials returns a copy in which the users, roles, tokens, JWT issuers and login rules are unknown. If the copy is passed
+// to a restore in [Ending].Later, they do not count as revoked.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
@@ -76,11 +76,11 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 	return a, added
 }
 
-// Continues guesses whether the receiver's cluster was restored from a backup of the argument's cluster. Backups do not record this
-// fact.
+// Continues guesses whether this cluster was restored from a backup of the earlier one; backups do not record that.
 //
-// The two clusters must share a credential. That is not enough, because a new cluster can reuse a root token. So the receiver's
-// revision must also look like a timestamp, as it does after a restore; see [Plan].Now.
+// It requires two signs. First, the clusters share a credential. Second, this cluster's revision looks like a timestamp, because a
+// restore derives the revision from the clock; see [Plan].Now. The first sign alone is not enough, because a new cluster can reuse a
+// root token.
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
@@ -127,8 +127,8 @@ type Ending struct {
 	Machines bool
 	// Encrypted is true if the backup location that is being restored from contains encrypted backups.
 	Encrypted bool
-	// Recipients is a fingerprint of the public keys that encrypted the newest backup, or 0 if they are unknown. It refers to the
-	// backup location that is being restored from.
+	// Recipients describes the newest backup at the location from which the cluster is restored. It is a fingerprint of the public keys
+	// that encrypted this backup, or 0 if they are unknown.
 	Recipients uint32
 }
 
@@ -149,8 +149,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		if e.KeepCredentials && later.tables != nil {
 			step.Later = nil
 			later.revoked = nil
-			// If the cluster's cryptographic keys were rotated after the backup, revoke the old tokens of its machines. Do so even if
-			// KeepCredentials is set. Anyone with such a token could otherwise fetch the new keys.
+			// If the cluster's cryptographic keys were rotated after the backup, revoke the old machine tokens despite KeepCredentials.
+			// Otherwise anyone with such a token could fetch the new keys.
 			step.Machines = len(later.retired) > ownRetired
 			step.Except = later.tables
 		}

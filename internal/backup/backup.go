@@ -45,8 +45,8 @@ func VerifyFile(path string) (snapshot.Meta, error) {
 	return m, errors.Join(setCorruptFile(err, path), f.Close())
 }
 
-// Damage returns the corruption that err reports, with file name and offset, or nil if err has
-// another cause. If err contains no file name, Damage uses the argument file as the name.
+// Damage returns a copy of the [snapshot.CorruptError] in err, or nil if err contains none. If that error names no file, the copy gets
+// the given file name.
 func Damage(err error, file string) error {
 	var c *snapshot.CorruptError
 	if !errors.As(err, &c) {

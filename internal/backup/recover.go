@@ -28,7 +28,8 @@ type Recovered struct {
 	// Uncommitted is the number of log entries that were not known to be committed before the
 	// recovery. The recovery commits them.
 	Uncommitted uint64
-	// Credentials are the credentials of the recovered cluster. Some of them may have been revoked by log entries that are now lost.
+	// Credentials lists the credentials that the recovered cluster accepts. A revoked credential is valid again if the log entry that
+	// revoked it was lost.
 	Credentials
 	// Status is the state of the new cluster.
 	Status kv.Status
@@ -124,7 +125,8 @@ type recovery struct {
 	log  *wal.Log
 	now  time.Time
 	done *Recovered
-	// history is the journal of the member. The replay of the log adds any records that the member did not write because it crashed.
+	// history is the member's on-disk history of changes. If a crash has left it incomplete, the replay of the Raft log adds the
+	// missing records.
 	history *journal.Journal
 }
 
@@ -193,8 +195,8 @@ func (r *recovery) run() (err error) {
 	return r.log.Append(replica.ResetBatch(r.log.State(), at))
 }
 
-// saveBranch records the recovery in branches.json, so that this member and the removed members can detect that their logs have
-// diverged. It does nothing if the cluster has no other members.
+// saveBranch records this disaster recovery in branches.json. The recovery removes all other members; the file lets them and this
+// member detect that their logs have diverged. saveBranch does nothing if there are no other members.
 func (r *recovery) saveBranch(m *machine.Machine) error {
 	next := memberfile.Recovery{ID: randomID(), Member: r.done.Member.ID}
 	for _, other := range m.Members() {
@@ -245,8 +247,8 @@ func (r *recovery) replay(m *machine.Machine) (replica.Choice, error) {
 		return choice, fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
 	}
 	r.history.Sync()
-	// Apply the remaining entries, but keep their history records in memory (in [machine.Feed]) until the recovery has taken effect.
-	// These entries may be uncommitted. If the recovery fails, a leader of the old cluster can still overwrite them.
+	// Apply the remaining entries, which may be uncommitted. Their history records stay in memory ([machine.Feed]) and must not reach
+	// the disk yet: if the recovery fails, a leader of the old cluster can still overwrite these entries.
 	return choice, state.replay(r.log, choice.Last, func() {})
 }
 

@@ -55,7 +55,8 @@ const (
 	minClock, maxClock kv.Revision = 1 << 50, 1 << 53
 )
 
-// firstRevision returns the revision at which the new cluster starts, if its data has the revision old.
+// firstRevision returns the revision at which the restored cluster starts. The argument is the revision of the data that is being
+// restored.
 func (p Plan) firstRevision(old kv.Revision) kv.Revision {
 	if p.Now.IsZero() {
 		return old + p.Bump
@@ -94,10 +95,10 @@ func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, er
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner gives all files in dir the same owner as dir, so that the member can use files that root has created. The files in the
-// optional directory "aside" get this owner too.
+// copyDirOwner gives all files in dir the owner of dir, so that the member can use files that root has created. If aside names a second
+// directory, its files get this owner too.
 //
-// A non-nil err does not skip this work, but is returned in place of any new error.
+// err is an earlier error of the caller. If it is not nil, copyDirOwner still changes the owners, and then returns err.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {

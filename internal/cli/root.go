@@ -42,7 +42,7 @@ configuration and service discovery. It supports the etcd v3 API.
 // NewRootCommand returns the command concord with all its subcommands.
 func NewRootCommand(std cmdutil.Streams) *cobra.Command { return newRootFor(nil, std) }
 
-// newRootFor returns the command concord with at least the subcommands that the arguments need.
+// newRootFor builds the root command 'concord' for running with args. It may leave out subcommands that args does not need.
 func newRootFor(args []string, std cmdutil.Streams) *cobra.Command {
 	root := cmdutil.NewGroup("concord", "A strongly consistent key-value store", rootHelp)
 	root.SilenceErrors, root.SilenceUsage, root.Version = true, true, concord.Version

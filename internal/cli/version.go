@@ -35,7 +35,7 @@ func newVersionCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// buildOf converts the build information of the go command, which can be nil.
+// buildOf returns the version details of this binary. It takes the module version and the commit from info, which can be nil.
 func buildOf(info *debug.BuildInfo) build {
 	b := build{Version: concord.Version, Commit: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if info == nil {

@@ -19,12 +19,13 @@ var errRecordTooLarge = errors.New("a revision is larger than its share of the j
 type builder struct {
 	j    *Journal
 	file vfs.File
-	// The field "written" describes the blocks that are already in the file. written.extent can be outdated; use [builder.snapshot] to
-	// get its current value.
+	// written describes the blocks that are already in the file. Its summary of their records (written.extent) can be outdated;
+	// [builder.snapshot] provides the current summary.
 	written segment
 	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with errRecordTooLarge.
 	maxSize int64
-	// skipCompression is set while the journal lags far behind the state machine, so that it catches up faster.
+	// skipCompression turns compression off to speed up writing. It is set while the journal (the change history on disk) lags far
+	// behind the state machine.
 	skipCompression bool
 	err             error
 	// firstTime is the cluster time of the first record.
@@ -76,7 +77,7 @@ func (b *builder) startBlock(prev machine.Mark) {
 // last returns the sequence number, the revision and the timestamps of the last complete journal record in the segment.
 func (b *builder) last() machine.Mark { return b.header.last }
 
-// full reports whether the next record must start another segment.
+// full reports whether the current segment file can take no more records. size is the size limit of a segment in bytes.
 func (b *builder) full(size int64) bool {
 	w := &b.written
 	indexFull := w.index == nil || w.index.entries >= maxEntries
@@ -128,8 +129,8 @@ func (b *builder) writeHead() {
 	b.headWritten = true
 }
 
-// addChange adds the next change of a key to the current record. If omitted is not 0, the values are not stored; omitted is stored
-// instead, as the reason why they are missing.
+// addChange adds one key change to the history record that is being built. To leave out the old and the new value, pass the reason as a
+// nonzero [kv.Omission]. That reason is then stored in place of the values.
 func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omission) {
 	if b.err != nil {
 		return
@@ -216,8 +217,8 @@ func (b *builder) endRecord(large [][]byte) {
 	}
 }
 
-// writeBlock writes the current block to the file, unless the block is empty. The argument contains large values that were not copied
-// into the buffer b.values. They are written directly after that buffer.
+// writeBlock writes the current block to the file, unless the block is empty. The block's values are those in the buffer b.values,
+// followed by those in "large", which were too large to be copied into the buffer.
 func (b *builder) writeBlock(large [][]byte) {
 	if b.err != nil || len(b.records) == 0 {
 		return
@@ -274,8 +275,8 @@ func (b *builder) snapshot(withTail bool) *segment {
 	return &s
 }
 
-// finish seals and closes the file. It returns the segment, which is nil if it has no complete record, and the first
-// error. After an error, the segment can lack the newest records and its footer.
+// finish writes the footer of the segment file, closes the file, and returns the segment. If the file has no complete record, finish
+// removes it and returns a nil segment. After an error, the returned segment can lack its newest records and its footer.
 func (b *builder) finish() (*segment, error) {
 	b.writeBlock(nil)
 	w := &b.written

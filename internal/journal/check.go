@@ -16,7 +16,7 @@ type Report struct {
 	Damage []error
 }
 
-// Check compares the checksums of all segments in dir, and changes nothing.
+// Check verifies the checksums of all journal segment files in dir. It changes nothing.
 func Check(fsys vfs.FS, dir string) (r Report, _ error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -79,7 +79,8 @@ func (c *compressor) deflate(pieces [][]byte) {
 	deflaters.Put(w)
 }
 
-// inflate decompresses stored, which must result in size bytes. It reuses the memory of buf.
+// inflate decompresses the data in the argument stored. size is the expected length of the result in bytes. The result reuses the
+// memory of buf.
 func inflate(buf, stored []byte, size int) ([]byte, error) {
 	r, ok := inflaters.Get().(io.Reader)
 	if ok {

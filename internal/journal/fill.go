@@ -14,13 +14,13 @@ import (
 
 // Peer is the journal of another member. [Journal] implements it.
 type Peer interface {
-	// List returns the segments that contain some of the requested records.
+	// List returns the peer's journal files (segments) that contain any of the records requested by r.
 	List(ctx context.Context, r ListRequest) (Listing, error)
-	// ReadFile returns up to [ChunkBytes] of a listed segment.
+	// ReadFile reads up to [ChunkBytes], starting at offset, from a journal segment file that List has returned.
 	ReadFile(ctx context.Context, name string, offset int64) ([]byte, error)
 }
 
-// ChunkBytes is the size of the pieces in which segments are copied.
+// ChunkBytes is the size of the pieces in which a segment file of the change history is copied from another member.
 const ChunkBytes = 512 << 10
 
 // maxListed is the maximum number of files in a [Listing].

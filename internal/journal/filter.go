@@ -12,7 +12,7 @@ import (
 // blocks. The bounds for revisions and times are inclusive.
 type filter struct {
 	minRevision, maxRevision kv.Revision
-	// revisions is sorted. It is nil if all revisions are selected.
+	// revisions lists the revisions whose records the filter accepts, in sorted order. nil accepts any revision.
 	revisions        []kv.Revision
 	minWall, maxWall int64
 	// key and end are a range as in kv.Range. key is nil if all keys are selected.
@@ -48,7 +48,8 @@ func (f *filter) hasRecord(m *machine.Mark) bool {
 	return f.hasRevision(m.Revision, m.Revision) && f.minWall <= m.Wall && m.Wall <= f.maxWall
 }
 
-// overlaps reports whether a block or segment can contain a selected record.
+// overlaps reports whether a part of the journal may contain a record that matches f. e gives the ranges of revisions, times and keys
+// in that part.
 func (f *filter) overlaps(e *extent) bool {
 	if !f.hasRevision(e.prev.Revision, e.top) || e.maxWall < f.minWall || e.minWall > f.maxWall {
 		return false

@@ -127,8 +127,8 @@ func (j *Journal) dropAfter(series machine.Series, kept uint64) error {
 	if s.active != nil && s.active.last().Seq > kept {
 		j.seal(series)
 	}
-	// While rewriting the segment files, also remove the values that are waiting to be purged. A call of Purge that is already running
-	// would miss the new files.
+	// Leave values that wait to be purged out of the new segment files. A call of Purge that is already running does not know these
+	// files, so it would not remove the values from them.
 	purges, _ := j.position.History.PurgesAfter(j.progress.Purged)
 	for _, seg := range s.segments {
 		if seg.last.Seq <= kept {

@@ -92,7 +92,8 @@ type snapshot struct {
 	machine.FeedPosition
 	segments [machine.SeriesCount][]*segment
 	gaps     []gap
-	// purges contains the purges whose values can still be in the files. Queries must hide these values.
+	// purges lists requests to erase old values from the journal. These values may still be in the journal's files, so queries must
+	// hide them.
 	purges   []machine.Purge
 	disables []machine.Disable
 }
@@ -132,8 +133,7 @@ func (s *series) all(withTail bool) []*segment {
 	return s.segments
 }
 
-// Scope is a function that reports whether a query can read any key with the given prefix. A nil Scope means that the query can read
-// all keys.
+// Scope reports whether a query can read at least one key with the given prefix. A nil Scope means that the query can read all keys.
 type Scope func(prefix string) bool
 
 func rangeScope(key, end []byte) Scope {
@@ -145,7 +145,7 @@ func (s *snapshot) affects(g *gap, scope Scope) bool {
 	if scope == nil || !g.series.OfQuotas() {
 		return true
 	}
-	// The missing records are all for key prefixes that had a quota. So check whether any of the queried keys had a quota during the
+	// This gap hides only changes of keys that were under a quota. So it matters only if a queried key was under a quota during the
 	// gap.
 	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
 		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last

@@ -44,13 +44,13 @@ func boundOf(key []byte) (b keyBound) {
 
 func (b *keyBound) less(other *keyBound) bool { return bytes.Compare(b[:], other[:]) < 0 }
 
-// extent summarizes the records of a block or segment.
+// extent describes which revisions, times and keys a history file (segment), or one block in it, covers.
 type extent struct {
 	// These fields identify two records. "prev" is the record just before this block or segment. "last" is the last record that ends
 	// inside the block or segment. If there is none, last == prev.
 	prev, last machine.Mark
-	// top is the highest revision in this block or segment. Unlike last.Revision, it also counts a record that starts here and ends in
-	// the next block.
+	// top is the highest revision in this block or segment. It can exceed the revision in the field "last", because top also counts a
+	// journal record that continues in the next block.
 	top              kv.Revision
 	minWall, maxWall int64    // range of the wall-clock times, in milliseconds
 	low, high        keyBound // range of the keys
@@ -76,7 +76,8 @@ const (
 	valuesPart  = 1
 )
 
-// part contains the sizes and the checksum of one of the two data sections of a block: its records or its values.
+// part describes one data section of a block in a history file. Each block has two such sections: one with the change records, and one
+// with the values.
 type part struct {
 	stored uint32 // size in the file, in bytes
 	size   uint32 // size after decompression

@@ -58,8 +58,8 @@ type Journal struct {
 type series struct {
 	// segments is sorted and has no overlaps. Queries share the slice, so it is replaced instead of modified.
 	segments []*segment
-	// The field "active" is the writer of the unfinished segment file, or nil. Its records are not always the newest: during a replay
-	// of the Raft log, finished segments can have newer ones.
+	// active writes the segment file that is not finished yet. It is nil if there is none. During a replay of the Raft log, this file
+	// can contain older records than the finished segments.
 	active *builder
 	// marks is a cache for the method storedMark. It contains the sequence numbers, revisions and times of the records in the most
 	// recently read block.

@@ -139,7 +139,8 @@ func (j *Journal) loadSegment(name string, id uint64, series machine.Series) (*s
 	return s, nil
 }
 
-// readFooter reads the trailer and the headers of a sealed segment.
+// readFooter reads the metadata at the end of a finished segment file: first the fixed-size trailer, then the block headers that it
+// points to.
 func (r *reader) readFooter() error {
 	t, err := r.read(nil, r.size-trailerSize, trailerSize)
 	if err != nil {

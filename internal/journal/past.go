@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// pastKey is what is known about a key at the revision of a [kv.PastRange].
+// pastKey describes the state of one key at the past revision that a [kv.PastRange] asks for, as far as that state is known.
 type pastKey struct {
 	// state is the version that the key had at the requested revision, as far as known. If the key has changed since then, the journal
 	// provides this old version. Otherwise, it is the version in the in-memory store.
@@ -21,7 +21,8 @@ type pastKey struct {
 	// mayBeBusy is true if the key seems to change often, like a heartbeat or a lock. The journal stores the changes of such keys
 	// separately; see [machine.Busy]. The guess is based on the key's first known change after the requested revision.
 	mayBeBusy bool
-	// These two fields locate the key's old value in the journal files. They are set only if the journal has a later change of the key.
+	// segment and block say where the journal stores the value that the key had at the requested revision. They are set only if the
+	// journal has a change of the key after that revision.
 	segment *segment
 	block   int
 }
@@ -165,8 +166,8 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	switch {
 	case k.state.Version == 0:
-		// The journal shows that the key was created after the requested revision. But an earlier key with this name may have existed
-		// at that revision. Its deletion could be hidden in a gap of the journal.
+		// The key was created after the requested revision. That does not prove that it was absent at that revision: it may have been
+		// deleted and then recreated. The deletion could lie in a gap, a range of revisions that the journal lacks.
 		for _, g := range p.result.Gaps {
 			mayContainKey := g.Series != kv.SeriesBusy || k.mayBeBusy
 			if g.From < k.changed && mayContainKey {

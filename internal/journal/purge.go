@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Purged returns how many purge commands this member has completed in its journal files. It returns 0 if id is not the
-// [machine.History.ID] of these files.
+// Purged returns how many purge commands this member has completed in its journal files. id selects a history; see
+// [machine.History.ID]. The result is 0 if the files belong to a different history.
 func (j *Journal) Purged(id uint64) uint64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -127,8 +127,8 @@ func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine
 			}
 		}
 		scan.close()
-		// If the segment ends with an incomplete record, assume that this record contains values to purge, because the scan has skipped
-		// it. The purge then rewrites the segment without this record.
+		// The scan skips an incomplete record at the end of the segment, but that record could contain values to purge. Treat it as a
+		// match, so that the purge rewrites the segment without it.
 		found = found || seg.top > seg.last.Revision
 	}
 	return found, err

@@ -131,8 +131,9 @@ func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 	return f
 }
 
-// seriesFor returns the kinds of history records that q reads. Administrative records, such as the creation of a user, need q.Audit. As
-// an exception, callers can request their own with q.Own and [kv.SeriesAdmin].
+// seriesFor returns the kinds of history records that q reads. Records of administrative actions, such as creating a user, are normally
+// read only if q.Audit is set. A caller can also read the records of its own administrative actions, by setting q.Own and requesting
+// [kv.SeriesAdmin].
 func seriesFor(q *kv.HistoryQuery) kv.Series {
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
 	requestsOwnAdmin := q.Own && q.Series&kv.SeriesAdmin != 0
@@ -352,7 +353,7 @@ func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv
 	return out, nil
 }
 
-// decodeAuthor sets q.author, and reports whether the query selects this author.
+// decodeAuthor decodes the author of a history record into q.author. It reports whether this author matches the query.
 func (q *query) decodeAuthor(raw []byte) bool {
 	if q.rawAuthor == nil || !bytes.Equal(raw, q.rawAuthor) {
 		q.rawAuthor = append(q.rawAuthor[:0], raw...)

@@ -37,7 +37,8 @@ type record struct {
 	changes []change
 }
 
-// change is the change of one key. The Version of prev or now is 0 if the key did not exist.
+// change holds the state of one key before (prev) and after (now) a write. prev.Version is 0 if the write created the key, and
+// now.Version is 0 if it deleted the key.
 type change struct {
 	key       []byte
 	prev, now version
@@ -192,8 +193,8 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	if d.failed || len(b.records) == 0 {
 		return false
 	}
-	// Check that h.last identifies the last record that ends in this block. If the final record e continues in the next block, that is
-	// the record before e.
+	// The block header (h.last) must name the last record that ends in this block. Normally this is e, the record that was decoded
+	// last. If e continues in the next block, it is the record before e.
 	if h.open() {
 		return e.Prev == h.last
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// repair replaces a damaged segment by its readable records.
+// repair rewrites a damaged history file, keeping only the records that can still be read.
 func (j *Journal) repair(damage *damageError) error {
 	j.rewriting.Lock()
 	defer j.rewriting.Unlock()
@@ -33,7 +33,8 @@ func (j *Journal) repairLocked(damage *damageError) error {
 	return nil
 }
 
-// Verify compares the checksums of one segment, and repairs it if necessary. Each call examines the next segment.
+// Verify checks one segment file against its checksums, and repairs the file if it is damaged. Successive calls cycle through all
+// segments.
 func (j *Journal) Verify() {
 	j.rewriting.Lock()
 	defer j.rewriting.Unlock()

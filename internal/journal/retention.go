@@ -107,11 +107,11 @@ func (j *Journal) removeUnused() error {
 	return nil
 }
 
-// Shrink deletes old files until the journal has at most size bytes, and reports whether it has succeeded. [Journal.Fill] can later
-// copy the records back from other members.
+// Shrink deletes old files until the journal has at most size bytes, and reports success. [Journal.Fill] can later copy the records
+// back from other members.
 //
-// Records of keys with a quota are deleted first, so that they cannot push out other records. The second argument selects which other
-// categories may be deleted.
+// It first deletes the history of keys that are subject to a quota, so that it cannot displace the history of other keys. It then
+// deletes the oldest files of the given series.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -141,8 +141,8 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	}
 }
 
-// nextToShrink returns the class of history records whose oldest file Shrink should delete next, or nil if there is none. It prefers
-// the classes for keys with a quota. Otherwise it picks, among the given classes, the one with the oldest records.
+// nextToShrink returns the series of history files from which Shrink should delete next, or nil. The series for keys with a quota come
+// first. Once they are empty, it returns the series with the oldest records, among those that the argument selects.
 func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
 	for _, series := range []machine.Series{machine.QuotaBusy, machine.QuotaMain} {
 		if s := &j.series[series]; s.bytes() > 0 {

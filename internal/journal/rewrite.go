@@ -112,7 +112,7 @@ func (c *copier) add(b *block, r *record) (err error) {
 	return c.out.err
 }
 
-// endRun seals the segment that is being written, if there is one.
+// endRun completes and closes the segment file that c is writing, if any, and adds it to c.done.
 func (c *copier) endRun() error {
 	if c.out == nil {
 		return nil

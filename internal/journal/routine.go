@@ -72,7 +72,7 @@ const (
 	// When timeOf looks up the time of a revision, it also caches the times of the timesAhead preceding revisions. A query runs from
 	// new to old, so it will probably need these next.
 	timesAhead = 1000
-	// maxTimes is the number of cached times above which timeOf clears the cache.
+	// maxTimes limits a query's cache of revision timestamps. timeOf empties the cache when it has more entries than this.
 	maxTimes = 32_000
 )
 

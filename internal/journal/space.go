@@ -30,8 +30,9 @@ func (j *Journal) SetSpace(s Space) {
 // limit returns the maximum size of the journal on this member, in bytes.
 func (j *Journal) limit() int64 { return min(j.position.History.MaxBytes, j.space.Limit) }
 
-// share returns how many bytes the journal may use for the record class s. Each class gets a fixed fraction of the journal's size
-// limit. If quotas are used, [machine.Busy] gives a part of its space to [machine.QuotaMain] and [machine.QuotaBusy].
+// share returns how many bytes the change history may use for entries of the class s. Each class gets a fraction of the total size
+// limit. If there are quotas, the two classes for keys with a quota take their space from [machine.Busy], the class for frequent
+// changes.
 func (j *Journal) share(s machine.Series) int64 {
 	sixteenths := [...]int64{machine.Main: 8, machine.Busy: 7, machine.Admin: 1, machine.QuotaMain: 3, machine.QuotaBusy: 1}
 	if len(j.position.History.Quotas) > 0 {

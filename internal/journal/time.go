@@ -62,11 +62,11 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext returns a [GapError] if the journal may lack the record of revision rev+1. Without that record, it is unknown how long rev
-// was the current revision.
+// checkNext returns a [GapError] if revision rev+1 may be missing from the change history. It is then unknown until when rev was
+// current.
 //
-// A gap is tolerated if its revisions are compacted and it is outside the ordinary key changes ([machine.Main]). Reads report the keys
-// affected by such a gap as unknown.
+// One kind of gap is accepted: its revisions are compacted, and it is not in [machine.Main], the class for ordinary key changes. Reads
+// report the keys that such a gap affects as unknown.
 func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
 		if g.series == machine.Admin || g.records() == 1 { // the time of the last record in a gap is known

@@ -12,15 +12,15 @@ import (
 
 // Viewer describes the caller of a query.
 type Viewer struct {
-	// Author identifies the caller, for [kv.HistoryQuery.Own].
+	// Author identifies who sent the query. It is needed to select only that caller's changes; see [kv.HistoryQuery.Own].
 	Author kv.Author
 	// Created is when the caller's access token was created, or 0. Earlier changes do not count as the caller's own. The time must be
 	// passed in, because the journal's own record of the creation may have expired.
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
-	// Scope restricts which gaps in the history a query reports: only those that can affect the keys in Scope. It applies to queries
-	// without a key range.
+	// Scope is used by queries that have no key range. Such a query reports a gap in the history only if the missing changes could
+	// affect keys in Scope.
 	Scope Scope
 	// Addresses is true if the caller may see the network addresses of the clients that made the changes.
 	Addresses bool
@@ -59,8 +59,9 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor finds the point in the journal before which the caller's name may have belonged to someone else. This point is the latest
-// deletion of a user, or creation of a token, with that name. The result is zero if the journal has no such record.
+// predecessor deals with reused names: older journal records under the caller's name may come from someone else. It returns the journal
+// position at which a user of that name was last deleted, or a token of that name was last created. The result is zero if there is no
+// such position.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()

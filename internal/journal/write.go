@@ -54,9 +54,9 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 	before := j.position
 	j.position = p
 	for series := range machine.SeriesCount {
-		// The state machine can skip ahead, after a snapshot was loaded or events were dropped. Compare its newest journal record with
-		// the copy on disk, if there is one. After a mismatch, older records may be wrong too. So delete all records of this category
-		// ([machine.Series]).
+		// After a loaded snapshot or dropped events, the state machine can be ahead of the journal. Check that both agree on the state
+		// machine's newest history record, if the journal has it. If they disagree, older records may be wrong too, so delete all
+		// records of this [machine.Series].
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
 			j.dropContradicted(series, 0)
 		}
@@ -74,8 +74,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	if cannotStore || expired || s.has(e.Mark.Seq) {
 		return
 	}
-	// A purge erases old values from the history, but a replay of the Raft log can write them again. So mark all purges that came after
-	// this record as not done yet.
+	// A purge erases old values from the history, but a replay of the Raft log can write them again. So mark all purges that are newer
+	// than the event e as not done yet.
 	if h.PurgeCount < j.progress.Purged {
 		j.progress.Purged = h.PurgeCount
 		if err := j.saveProgress(); err != nil {
@@ -91,8 +91,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	}
 }
 
-// appendRecord writes the event e to the current segment file of the journal. If the argument omit is not 0, the record contains the
-// keys without their values.
+// appendRecord appends the event e to the current history file. If omit is not 0, only the keys are written, and omit is the reason why
+// their values are left out.
 func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompression bool, omit kv.Omission) (tooLarge bool) {
 	s := &j.series[e.Series]
 	h := j.position.History

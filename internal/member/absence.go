@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ErrRemovedWhileAbsent is an [ErrRemoved] for a removal by the autopilot, not by an operator. The next call of Open joins the
-// cluster with a new member ID.
+// ErrRemovedWhileAbsent means that the autopilot, not an operator, removed this member while it was unreachable. It wraps [ErrRemoved].
+// The next call of Open joins the cluster with a new member ID.
 var ErrRemovedWhileAbsent = &kv.Error{
 	Code: kv.FailedPrecondition, Err: ErrRemoved,
 	Message: "the cluster removed this member while it was absent; when it is opened again, it joins with a new member ID",
@@ -34,8 +34,8 @@ type absence struct {
 	gapEnd time.Time
 }
 
-// gapMemory is how long a member remembers that it had lost contact with the leader, in election timeouts. The member may learn only
-// after reconnecting that it was removed from the cluster. It must then still know whether its absence can have caused the removal.
+// gapMemory is the number of election timeouts for which a member remembers a loss of contact with the leader. After reconnecting, the
+// member may learn that it was removed from the cluster. It then needs to know whether its absence may have been the cause.
 const gapMemory = 10
 
 // inContact reports whether messages pass in both directions between this member and a leader.
@@ -126,7 +126,8 @@ func (n *Node) rejections() (all []*transport.RejectedError) {
 	return all
 }
 
-// otherAddrs returns the addresses of the other members, first those that have responded.
+// otherAddrs returns the peer addresses of the other members. Addresses that have rejected a connection from this member come first,
+// because they are known to respond.
 func (n *Node) otherAddrs() (addrs []string) {
 	for _, rejected := range n.rejections() {
 		addrs = append(addrs, rejected.Addr)

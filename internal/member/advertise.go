@@ -77,8 +77,8 @@ func (w wildcards) outdated() bool {
 // errNewAddrs makes Open start again.
 var errNewAddrs = errors.New("the addresses of this machine have changed")
 
-// whileCurrent calls f, and checks the addresses of the machine once per interval. After a change, it cancels the context of f,
-// and returns errNewAddrs unless f still succeeds.
+// whileCurrent runs f, and cancels it if the machine's network addresses change. It checks the addresses once per interval. If f fails
+// after such a cancellation, whileCurrent returns errNewAddrs.
 func (w wildcards) whileCurrent(ctx context.Context, interval time.Duration, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var checking sync.WaitGroup

@@ -103,7 +103,7 @@ type ClusterConfig struct {
 // Hooks replace parts of a member in tests.
 type Hooks struct {
 	testhooks.Environment
-	// Advertise, if not nil, replaces [discovery.Advertise].
+	// Advertise, if not nil, is called instead of [discovery.Advertise] to choose the addresses that the member announces.
 	Advertise func(addr string) ([]string, error)
 	// Heap returns how many bytes of memory the process uses for anything other than the replicated state.
 	Heap func() int64

@@ -25,8 +25,8 @@ var ErrClusterConflict = kv.Errorf(kv.FailedPrecondition, "another cluster has t
 const resolveConflict = "stop all members whose data is not needed, and then start them with --rejoin (option Rejoin); " +
 	"if the remaining member still rejects writes, start it again with --keep-data (option KeepData)"
 
-// resolveManagedConflict tells the operator how to resolve a conflict between clusters if the members do not join
-// automatically, as with 'concord etcd'.
+// resolveManagedConflict tells the operator how to resolve a conflict between two clusters. This text is for setups in which members
+// must be added explicitly, such as 'concord etcd'.
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
@@ -152,8 +152,8 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	})
 }
 
-// endConflict forgets the conflict with the cluster to which m used to belong. It is called when m has discarded its data to join this
-// cluster.
+// endConflict forgets that this cluster is in conflict with another cluster at the peer addresses of m. It is called when m has
+// discarded the other cluster's data to join this one.
 func (n *Node) endConflict(m kv.Member) {
 	n.histories.Rejoins(m.PeerAddrs)
 	c := &n.conflicts
@@ -182,11 +182,11 @@ func (n *Node) conflict() (reason string, reject bool) {
 	}
 }
 
-// duplicates describes the known duplicates: other clusters with the same name and secret, and running copies of this member. onlyCopy
-// is true if only a copy was found.
+// duplicates describes the known other clusters with this cluster's name and secret, and the running copies of this member. onlyCopy is
+// true if a copy is all that was found.
 //
-// The result "reject" tells this member to reject writes. It is true only in a single-voter cluster, and only until an operator chooses
-// to keep this member's data.
+// If "reject" is true, this member must refuse writes. That happens only if it is the sole voter, and only until an operator chooses to
+// keep its data.
 func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -196,8 +196,8 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Forget conflicting clusters that no longer respond. If this member is the only voter, wait until an operator sets KeepData. The
-	// silent cluster may still hold different data.
+	// Forget conflicting clusters that no longer respond. Exception: a single-voter cluster remembers them until an operator sets
+	// KeepData, because they may still hold different data.
 	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}
@@ -266,7 +266,8 @@ func (n *Node) conflictCondition() kv.Condition {
 	return c
 }
 
-// watchConflicts logs conflicts with clusters of the same name, and calls saveMismatch after each change.
+// watchConflicts logs when a conflict with another cluster of the same name begins or ends. It also keeps the record of the conflict in
+// member.json up to date.
 func (n *Node) watchConflicts(ctx context.Context) error {
 	logged := ""
 	for {
@@ -296,7 +297,8 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 	}
 }
 
-// nextExpiryCheck returns a channel that receives when a conflict may have expired. It is nil without a conflict.
+// nextExpiryCheck returns a timer channel for the next check whether a conflict with another cluster has expired; see conflictExpiry.
+// It returns nil if there is no conflict.
 func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	if !c.exist.Load() {
 		return nil
@@ -304,10 +306,10 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	return time.After(conflictExpiry / 10)
 }
 
-// saveMismatch records in member.json whether this member is quarantined, or conflicts with another cluster. If so, the next start with
-// Config.Rejoin may discard the member's data.
+// saveMismatch records in member.json whether the next start with Config.Rejoin may discard this member's data. It may if the member is
+// quarantined, or conflicts with another cluster.
 //
-// A conflict is not recorded while Config.Rejoin is already set. This keeps an ordinary restart from discarding the data.
+// A conflict does not count if the member already runs with Config.Rejoin. Otherwise an ordinary restart would discard the data.
 func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()

@@ -47,9 +47,9 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 // isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	if n.cfg.OperatorManaged {
-		// This member may have been recovered from the data of the process at addr. It must then not count as an accidental copy. With
-		// OperatorManaged, members do not tell each other about recoveries. But a recovery leaves only one member, so assume a recovery
-		// if this member is alone.
+		// A member that results from a disaster recovery must not be mistaken for an accidental copy of the process at addr. With
+		// OperatorManaged, members do not tell each other about recoveries. So treat a cluster of one member as recovered, because a
+		// recovery leaves only one member.
 		if len(n.machine.Members()) <= 1 {
 			return false
 		}
@@ -93,9 +93,9 @@ func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 	return r.Card
 }
 
-// successorRuns detects that this data directory is a copy, and that the original member now runs under a new ID. It looks for a member
-// with the same cluster and name at this member's previous address. The argument "next" is the identity with which this member would
-// rejoin.
+// successorRuns reports whether another process has taken this member's place under a new ID. If so, this data directory is only a
+// copy. It looks at this member's previous address for a member with the same cluster and name. The argument "next" is the identity
+// with which this member would rejoin.
 func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool {
 	n := s.node
 	name := cmp.Or(n.cfg.Name, next.Name)

@@ -51,7 +51,7 @@ func (s *startup) discard(d start.Decision) *discardError {
 	return e
 }
 
-// discardData is the only function with which a member discards its data.
+// discardData sets the member's data aside, and logs the reason e. All code that discards a member's data goes through this function.
 func (c *Config) discardData(e *discardError) error {
 	if len(e.next.RejoinAt) == 0 {
 		c.seekOtherHistory()

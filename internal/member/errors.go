@@ -35,8 +35,8 @@ func isOwnError(err error) bool {
 	return found
 }
 
-// mapReadError is like mapError, but returns every [kv.Error] unchanged, even one that is the cause of a canceled context. mapError
-// reports such a cancellation as "outcome unknown", because a write may still take effect. A read has no such risk.
+// mapReadError is like mapError, but for reads. The two differ if a context was canceled with a [kv.Error] as its cause. mapError then
+// reports "outcome unknown", because a write may still take effect. mapReadError returns the kv.Error unchanged.
 func mapReadError(err error) error {
 	if isOwnError(err) {
 		return err

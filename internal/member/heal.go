@@ -160,7 +160,8 @@ func (s *startup) askOthers(ctx context.Context, cause error) error {
 
 func healedRecently(at int64) bool { return time.Since(time.Unix(at, 0)) < healPause }
 
-// lastReadableCommit returns the last committed entry according to the readable part of the log and the newest snapshot.
+// lastReadableCommit returns the index and term of the last entry that a member with damaged data knows to be committed. It consults
+// the newest snapshot, and the log up to the damage.
 func (n *Node) lastReadableCommit() *wal.Position {
 	log, _ := wal.Verify(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal")) // covers the part before the damage
 	last := wal.Position{Index: log.State.Commit, Term: log.CommitTerm}
@@ -233,9 +234,9 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 	return response, n.checkReplaceable(ctx, *r.Committed, mayJoinAgain)
 }
 
-// checkReplaceable returns nil if a damaged member may discard its data and get a new copy from the cluster. The position identifies
-// the last committed entry that the damaged member can still read. Pass false for mayJoinAgain if that member is unknown, has left, or
-// was removed by an operator.
+// checkReplaceable returns nil if a damaged member may discard its data and get a new copy from the cluster. The argument "committed"
+// is the last committed log entry that the damaged member can still read. Pass false for mayJoinAgain if that member is unknown, has
+// left, or was removed by an operator.
 func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, mayJoinAgain bool) error {
 	// The damaged member may discard its data only if the others have a quorum without it. A linearizable read proves this, because
 	// damaged members do not run Raft. If most voters are damaged, the read fails, and they all keep their data.

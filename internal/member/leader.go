@@ -10,12 +10,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clusterAuthor is the author of the changes that a member makes on its own.
+// clusterAuthor is recorded as the author of changes that a member makes automatically, rather than at a client's request.
 var clusterAuthor = kv.Author{Interface: kv.InterfaceCluster}
 
 func asCluster(ctx context.Context) context.Context { return kv.WithAuthor(ctx, clusterAuthor) }
 
-// isCluster reports whether ctx belongs to a change that a member makes on its own.
+// isCluster reports whether ctx belongs to a write that the cluster itself has initiated, rather than a client.
 func isCluster(ctx context.Context) bool {
 	author := kv.AuthorOf(ctx)
 	return author != nil && author.Interface == kv.InterfaceCluster

@@ -16,12 +16,14 @@ import (
 const leaseBytes = 256
 
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
-	// Queue workers need a lease to finish jobs, which frees memory; see [Node.jobMemory]. So their leases may use reserve memory if
-	// the member is at its memory limit. A nonzero g.ID indicates a worker, because most other clients do not choose a lease ID.
+	// At the memory limit, let the workers of a job queue still get leases, from the memory reserve. Workers need a lease to finish
+	// jobs, and finishing jobs frees memory; see [Node.jobMemory]. A client that chooses its own lease ID (g.ID != 0) counts as a
+	// worker, because few other clients do so.
 	return n.grant(ctx, g, func(size int64) bool { return g.ID != 0 && n.memory.Borrow(size) })
 }
 
-// grant grants a lease. At the memory limit, the callback acceptsWhenFull decides whether the lease may use size bytes.
+// grant grants a lease. If the member is at its memory limit, acceptsWhenFull decides whether to grant it anyway. That callback
+// receives the lease's memory use in bytes.
 func (n *Node) grant(ctx context.Context, g kv.Grant, acceptsWhenFull func(size int64) bool) (kv.LeaseResult, error) {
 	if err := n.cfg.Limits.CheckGrant(&g); err != nil {
 		return kv.LeaseResult{}, err

@@ -48,10 +48,10 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	}
 }
 
-// neededFullVoter looks for a voter that is out of memory, but is needed for a majority. It returns the zero value if there is none.
+// neededFullVoter returns a voter that is out of memory but needed for a majority, or the zero value.
 //
-// Each member checks itself. However, a voter that has stopped applying entries may have an outdated member list. The leader therefore
-// does the check for such voters.
+// Normally, a member reports only itself. The leader also reports voters that have stopped applying entries. They cannot judge this
+// themselves, because their member list may be outdated.
 func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
 	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom

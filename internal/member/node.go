@@ -89,7 +89,8 @@ type Node struct {
 	secretFile atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
 	service    service
 
-	// snapshotAddrs are the peer addresses of this member in its newest snapshot. After the start, only publishMember uses them.
+	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once the member has started, only
+	// publishMember uses this field.
 	snapshotAddrs []string
 
 	closers       []closer           // run by Close in reverse order

@@ -92,7 +92,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	peers := newPeerHandler(cfg.ElectionTimeout)
 
-	// 1. Lock the directory, and collect the facts about it. The log and the snapshots are not read yet.
+	// 1. Lock the data directory and inspect it. This step reads neither the Raft log nor the snapshots.
 	s, err := n.inspect(peers)
 	if errors.Is(err, fs.ErrPermission) {
 		n.announceFailedStart(ctx, err, peers)

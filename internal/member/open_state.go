@@ -138,8 +138,8 @@ func (n *Node) replicaObserver() replica.Observer {
 	return o
 }
 
-// startsWithLeaderSnapshot reports whether the newest snapshot may have been received from a leader. This member may never have loaded
-// such a snapshot, so loading must stop at the memory limit. A member's own snapshots are loaded regardless of the limit.
+// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. Such a snapshot may be too large for this
+// member, so loading it must stop at the memory limit. Snapshots that this member created itself are loaded regardless of the limit.
 func (n *Node) startsWithLeaderSnapshot() bool {
 	all := n.snapshots.List()
 	if n.transport == nil || len(all) == 0 {

@@ -60,8 +60,8 @@ func (n *Node) publishEntry(ctx context.Context) error {
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
 	pauseErr := n.Backups.PauseCopy(ctx)
 	if pauseErr != nil {
-		// This cluster is a clone, and pausing its backups has failed. Leave the original cluster's peer addresses in the member list.
-		// Without them, the next attempt could not recognize the clone.
+		// This cluster is a clone whose backups could not be paused. Do not publish this member's own peer addresses yet. The next
+		// attempt to pause recognizes the clone only if the member list still has the original cluster's addresses.
 		entry.PeerAddrs = n.listedAddrs(n.id)
 	}
 	return cmp.Or(n.updateEntry(ctx, entry), pauseErr)

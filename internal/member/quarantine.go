@@ -36,8 +36,8 @@ type difference struct {
 	// The quarantine ends when this member's state hash matches the majority's at this log index or a later one. 0 means that no
 	// difference is known.
 	index atomic.Uint64
-	// onlySaved is true if the only reason for this member's quarantine is the flag DataMismatch, loaded from member.json. The member's
-	// data may still be correct, because a conflict with another cluster also sets that flag.
+	// onlySaved is true if this member refuses to serve clients only because member.json had the flag DataMismatch at the start. That
+	// flag does not prove that the data is wrong: a conflict with another cluster also sets it.
 	onlySaved atomic.Bool
 
 	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
@@ -45,11 +45,10 @@ type difference struct {
 	found    chan struct{} // wakes watchAlarms
 }
 
-// loadDifference quarantines the member again after a restart, if member.json records a data mismatch (saved is true). The mismatch
-// alarm is not enough, because it may be applied late or never.
+// loadDifference restores the quarantine after a restart. saved is true if member.json says that this member's data has diverged. The
+// alarm for this is not enough, because it may be applied late or never.
 //
-// Any log entry may have caused the mismatch. So only a matching state hash at the current last log index, or later, ends the
-// quarantine.
+// Any entry now in the log may be the cause. So the quarantine ends only if the state hashes match after all these entries.
 func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
 	if saved {
@@ -130,8 +129,8 @@ func (n *Node) updateQuarantine() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lostWrites := n.hasLostWrites()
-	// A data mismatch with the majority counts as confirmed only if there is evidence since this process started. A mismatch flag in
-	// member.json from before the restart is not enough.
+	// Check for fresh evidence that this member's data differs from the majority's. A mismatch that was only saved in member.json
+	// before the last restart does not count as confirmed.
 	confirmed := d.reported || lostWrites || n.hasMismatchAlarm()
 	quarantined := n.service.quarantined.Load()
 	wasConfirmed := quarantined && !d.onlySaved.Load()

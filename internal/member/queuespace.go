@@ -7,14 +7,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Even at its memory limit, a member accepts transactions that claim or move a queue job. These constants limit how much extra data
-// such a transaction may contain.
+// Workers must be able to empty a queue even if the member is at its memory limit. So the member still accepts transactions that claim
+// or move a job. These constants limit what such a transaction may contain besides the job itself.
 const (
 	// jobOverhead is the number of bytes that a transaction may add to a queue job, to store the worker's name and why the job has
 	// failed.
 	jobOverhead = 4 << 10
-	// jobKeyCopies estimates how many keys a queue worker's transaction contains. Each key is assumed to be as long as the key with
-	// which the worker claims the job.
+	// jobKeyCopies is the assumed number of keys in a queue worker's transaction, for estimating its size. The estimate gives each key
+	// the length of the key that claims the job.
 	jobKeyCopies = 16
 )
 
@@ -53,8 +53,8 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	return 0, false
 }
 
-// replacesClaim reports whether t only overwrites the existing lock key of a queue job. The first comparison of t must check that a key
-// exists. The success branch must be a single put of that key.
+// replacesClaim reports whether t only overwrites an existing claim, the key with which a worker locks a queue job. Such a transaction
+// first compares the create revision of that key. On success, it puts the key and does nothing else.
 func replacesClaim(t *kv.Txn) bool {
 	held := &t.Compare[0]
 	exists := held.Target == kv.CompareCreate && held.Relation == kv.Equal && held.Number > 0

@@ -41,7 +41,7 @@ func (n *Node) dataBarrier(ctx context.Context, level kv.ReadLevel) error {
 	return n.checkUndisputed()
 }
 
-// ReadyForReads is like [Node.Ready], but also fails while no majority of the voters has the same data.
+// ReadyForReads is like [Node.Ready], but also fails if the voters' data has diverged so far that no version has a majority.
 func (n *Node) ReadyForReads(ctx context.Context) error {
 	if err := n.Ready(ctx); err != nil {
 		return err

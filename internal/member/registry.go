@@ -44,9 +44,10 @@ func (h RegistryHost) ListenAddrs() (addrs []string) {
 	return append(addrs, h.cfg.PeerAddr)
 }
 
-// HasRegistryKeys reports whether the service registry is in use: a key under [Config.RegistryPrefix] exists or has been written. Call
-// it again when one of the channels is closed. The first closes at the first write of such a key, the second when a snapshot is
-// installed.
+// HasRegistryKeys reports whether the service registry is in use: a key under [Config.RegistryPrefix] exists or has been written.
+//
+// Call it again when a returned channel is closed. "written" is closed at the first write of such a key, and "replaced" when a snapshot
+// is installed.
 func (h RegistryHost) HasRegistryKeys() (exists bool, written, replaced <-chan struct{}) {
 	// Get the channels before the read, so that no change is missed.
 	written = h.machine.PrefixWritten()
@@ -77,7 +78,7 @@ func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return h.Node.Txn(asCluster(ctx), t)
 }
 
-// Grant grants the one lease with which this member runs health checks. It also works at the memory limit.
+// Grant creates the lease that this member needs to run health checks. It works even if the member has reached its memory limit.
 func (h RegistryHost) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	return h.grant(ctx, g, h.memory.FitsState)
 }

@@ -88,8 +88,8 @@ func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 
 // Follow yields the cluster's membership after each change.
 //
-// In Kubernetes, this member's data may be a copy from another Helm installation. The stored client addresses then point to that
-// installation. Follow replaces them with the addresses in this installation.
+// In Kubernetes, Follow rewrites the client addresses to point to the pods of this Helm release. If the cluster was cloned from another
+// release, the stored addresses could lead clients to the original cluster.
 func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 	return func(yield func(kv.MembershipView) bool) {
 		for view := range n.Reporter.Follow(ctx) {

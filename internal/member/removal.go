@@ -101,8 +101,8 @@ func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) 
 	if err == nil {
 		return r
 	}
-	// An older version of Concord does not answer this request. It confirms a removal only by rejecting the removed member's
-	// connections.
+	// A peer with an older version of Concord does not support removalRequest. If such a peer has rejected this member's connections,
+	// take that as confirmation that this member was removed.
 	hasRejected := slices.ContainsFunc(n.rejections(), func(e *transport.RejectedError) bool { return e.Addr == addr })
 	if kv.CodeOf(err) == kv.Unsupported && hasRejected {
 		return removalResponse{Cause: machine.RemovedForUnknownCause, DeadAfter: n.machine.Settings().DeadAfter}

@@ -45,10 +45,10 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op stores the reason why a queue job has failed. A worker's name counts too, because a reason can later
-// take its place.
+// storesReason reports whether op writes an optional text about a queue job: why the job failed, or its worker's name. The name counts
+// because a failure reason can later replace it.
 //
-// Both texts are optional. Workers omit them when the queue has reached its quota, to leave the last space for finishing jobs.
+// When the queue has reached its quota, workers omit both texts, so that the remaining space is left for finishing jobs.
 func storesReason(op kv.Op) bool {
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0

@@ -18,8 +18,8 @@ import (
 const (
 	// secretPoll is how often the secret file is read.
 	secretPoll = time.Second
-	// secretGrace is how long connections with a removed secret stay open, so that the other members can apply
-	// the change and reconnect.
+	// secretGrace applies when a cluster secret is removed from the secret file. Connections that use this secret stay open for this
+	// long, so that the other members have time to apply the change and reconnect.
 	secretGrace = 10 * time.Second
 	// maxSecretFile limits how much of the secret file is read, in bytes.
 	maxSecretFile = 64 << 10
@@ -140,8 +140,8 @@ func (n *Node) reloadSecret() (changed bool, err error) {
 var errRetiredSecret = kv.Errorf(kv.FailedPrecondition, "the cluster has replaced the secret of this member, and a removed machine may "+
 	"know it; give this member the current keys, for example with a new join token")
 
-// checkSecret returns an error if a key rotation has retired this member's cluster secret. During a rotation, a member has several
-// secrets, so that it can still accept the old one. Only the first secret is checked.
+// checkSecret returns an error if a key rotation has retired the cluster secret that this member uses, which is the first in its list.
+// The other secrets are not checked: during a rotation, the member must still accept the old secret.
 func (n *Node) checkSecret() error {
 	if n.keys != nil && slices.Contains(n.machine.RetiredKeys(), n.keys.Fingerprint()) {
 		return errRetiredSecret

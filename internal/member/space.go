@@ -71,13 +71,13 @@ func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool 
 	return !unbounded && n.memory.FitsState(needed)
 }
 
-// maxMaintenanceBytes limits the value that a client may write to disable a service instance while the member's memory is full. It
-// leaves room for two texts: why the instance is disabled, and why its health check has failed.
+// maxMaintenanceBytes applies while the member's memory is full. A client may then still disable a service instance, by writing a value
+// of at most this size. The size leaves room for two texts: why the instance is disabled, and why its health check has failed.
 const maxMaintenanceBytes = 2 << 10
 
-// isBoundedByInstances reports whether a write to the service registry is safe even at the memory limit. That holds for a few small
-// keys per service instance or member, such as the health status. These keys cannot grow without bound, because no new instances can
-// register at the limit.
+// isBoundedByInstances reports whether a write to the service registry is safe even at the memory limit. It is safe for small keys of
+// which each service instance or member has only a few, such as the health status. Their number is bounded, because no new instances
+// can register at the limit.
 func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 	kind, ref := servicekey.Parse(string(put.Key))
 	if isCluster(ctx) {

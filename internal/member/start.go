@@ -95,8 +95,8 @@ func (s *startup) decideAndAct(ctx context.Context) error {
 	return nil
 }
 
-// decideAfterDamage decides whether the member discards its data or refuses to start. The parameter err says why the Raft log or the
-// snapshots cannot be used. The result is never nil, because the start cannot continue in either case.
+// decideAfterDamage handles a Raft log or snapshots that are unusable because of err. The member either discards its data or refuses to
+// start. Both end the current attempt to start, so the result is always an error.
 func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err error) error {
 	// Refresh s.facts, which was collected earlier in the startup. In the meantime, the member has written member.json, and may have
 	// formed or joined a cluster.
@@ -105,7 +105,8 @@ func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err
 	s.facts.HasLog = true
 
 	s.damageErr = err
-	// MixedFiles is the default. It also covers an undecodable bootstrap record, and damaged files of a member without peers.
+	// Despite its name, MixedFiles stands for all unusable data that peers cannot replace. This includes undecodable state of the
+	// bootstrap protocol, and damaged files of a member without peers.
 	s.facts.Damage = start.MixedFiles
 	if _, damaged := errors.AsType[*damageError](err); damaged {
 		s.facts.Damage = start.DamagedFiles
@@ -142,8 +143,8 @@ func (s *startup) cause(state start.State) error {
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
 	case start.LostEntries:
-		// Use %v instead of %w, so that this error does not match ErrLostEntries. A match tells the application to restart the member.
-		// [startup.refusal] decides later whether a restart can help.
+		// Use %v instead of %w. An error that wraps ErrLostEntries tells the application to restart the member, and it is not yet known
+		// whether a restart can help. [startup.refusal] decides that later.
 		return n.dataLossError(fmt.Errorf("an earlier start has found that the %v, so this member must not vote again", ErrLostEntries))
 	}
 	return s.damageErr

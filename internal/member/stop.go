@@ -18,7 +18,8 @@ import (
 var ErrMajorityLost = kv.Errorf(kv.FailedPrecondition,
 	"this member has stopped, and the remaining members seem to have no majority without it; keep its data directory")
 
-// Stop calls Close, and also reports whether the member has failed, or its stop has harmed the cluster.
+// Stop is like Close, but returns more errors: an earlier failure of the member, a failed attempt to leave the cluster, and
+// [ErrMajorityLost].
 func (n *Node) Stop() error {
 	err := n.Close()
 	return errors.Join(err, n.Err(), n.closing.leaveErr, n.closing.majorityErr)

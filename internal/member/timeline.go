@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxTimelineTerms is the number of terms that a timeline retains.
+// maxTimelineTerms is how many Raft terms a [timeline] remembers for mapping past times to revisions.
 const maxTimelineTerms = 64
 
 // timeline answers questions such as "which revision was current five minutes ago?". The timestamps in the Raft log (cluster time) are
@@ -36,9 +36,9 @@ type timeline struct {
 	terms []termClock // oldest first; never empty
 }
 
-// termClock describes the cluster time during one term.
+// termClock relates the cluster time to this member's local clock, for one Raft term.
 type termClock struct {
-	// These two fields hold the cluster time and the store revision just before this member applied its first entry of the Raft term.
+	// start is the cluster time, and revision the store revision, just before this member applied its first log entry of this term.
 	start    kv.Time
 	revision kv.Revision
 	// offset is the local time minus the cluster time. It is measured from the timestamps of arriving log entries. Any delay of an
@@ -100,8 +100,8 @@ func (l *timeline) record(at replica.Position) {
 	}
 }
 
-// revisionAt returns the revision that was current at the time t, or 0 if that revision is unknown or compacted. t is relative to the
-// current cluster time: if t is five minutes less, it means five real minutes ago.
+// revisionAt returns the revision that was current at a past moment t, or 0 if that revision is unknown or compacted. For the moment
+// five real minutes ago, pass the current cluster time minus five minutes.
 func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	term, t, known := l.find(t)
 	rev := l.state.RevisionAt(t)
@@ -119,11 +119,11 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find returns the Raft term and the cluster time of the past moment t; see [timeline.revisionAt]. A moment between two terms maps to
-// the start of the later term.
+// find returns the Raft term and the cluster time at a past moment t, given as for [timeline.revisionAt]. The cluster time pauses
+// between terms, so a moment in a pause maps to the start of the next term.
 //
-// The boolean is false if the clock measurements do not reach back far enough. The moment then precedes the returned term, and the
-// returned time is a lower bound.
+// known is false if a pause since t was not measured. The moment then precedes the returned term, and the returned time is a lower
+// bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -55,7 +55,8 @@ func (n *Node) appendTrailers(ctx context.Context, c *events.Call, cmd []byte) [
 	return c.AppendTrace(cmd)
 }
 
-// submit proposes a command. It returns an error if a member does not support the command.
+// submit proposes a command and returns its result. It fails without proposing if the cluster's feature level is too low for the
+// command.
 func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay time.Duration) (any, error) {
 	if n.service.quarantined.Load() {
 		return nil, n.stopReason()

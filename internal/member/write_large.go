@@ -72,7 +72,8 @@ func (n *Node) sendValues(ctx context.Context, id machine.UploadID, values [][]b
 	return nil
 }
 
-// discardTimeout limits how long a failed write of large values waits until the pieces that it has already uploaded are deleted.
+// discardTimeout is the timeout for the cleanup after a large write has failed. The cleanup deletes the pieces of the values that were
+// already stored.
 const discardTimeout = time.Second / 2
 
 // discardUpload removes the stored pieces of a failed large write, even if ctx has ended. If the
@@ -99,8 +100,9 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 // reserveUpload reserves memory for large values. If the history of old revisions leaves too little
 // free memory, reserveUpload first compacts the history.
 func (n *Node) reserveUpload(ctx context.Context, size int64) error {
-	// Measure how much memory a compaction can free, before trying BeginUpload. Measuring after a failed BeginUpload would race with
-	// other compactions. If one had just freed the memory, this function would find nothing to free, and wrongly give up.
+	// Measure the memory that a compaction could free now, not after BeginUpload has failed. Another compaction could free that memory
+	// just after the failure. A later measurement would then find nothing to free, and this function would give up although there is
+	// room.
 	retain := n.memory.MinHistory()
 	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
 	err := n.memory.BeginUpload(ctx, size)

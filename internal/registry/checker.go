@@ -38,10 +38,10 @@ const (
 	mostProbes          = 1024
 )
 
-// maxProbes returns how many health checks may run at once; each needs a file descriptor. The limit applies separately to healthy and
-// to failing service instances, so timeouts cannot delay the healthy ones.
+// maxProbes returns how many health checks may run at once; each needs a file descriptor. Healthy and failing service instances each
+// get this many, so checks that time out cannot delay the checks of healthy instances.
 //
-// The result is at least fewestProbes. The server keeps enough descriptors free from clients for that many checks.
+// The minimum is fewestProbes. The server reserves descriptors for that many checks, so clients cannot use them up.
 func maxProbes() int {
 	return min(max(resources.DescriptorLimit()/descriptorsPerProbe, fewestProbes), mostProbes)
 }
@@ -200,7 +200,8 @@ func (c *checker) update(running map[servicekey.Ref]runningCheck) (start map[ser
 	return start, m.checkCount, listed
 }
 
-// runCheck repeats one health check until ctx ends, and stores each changed result in this member's [servicekey.Vote] key.
+// runCheck repeats one health check until ctx ends. When the result changes, it updates the key that holds this member's opinion of the
+// service instance; see [servicekey.Vote].
 func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValue, lease kv.LeaseID) {
 	check, invalid := service.ParseCheck(k.Value)
 	if invalid != nil {
@@ -356,8 +357,9 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// A new service instance is marked as down after one failed check, instead of DownAfter checks. This must not make its removal
-		// happen sooner. So start the removal timer DownAfter-1 check intervals later.
+		// A new service instance is marked as down after its first failed check, whereas others need DownAfter failures. downSince
+		// starts the countdown to the instance's removal. Move it DownAfter-1 intervals ahead, so that a new instance is not removed
+		// sooner than others.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}

@@ -28,8 +28,8 @@ type expiry struct {
 
 type crashKey struct {
 	revision kv.Revision
-	// obsolete is true if the service instance has registered again after the crash. The leader then deletes the key that records the
-	// crash, even if the instance has stopped again since.
+	// obsolete is true if the crashed service instance has since registered again. The leader then deletes this crash key, whether or
+	// not the instance still runs.
 	obsolete bool
 }
 
@@ -67,8 +67,8 @@ func (m *mirror) setCrashKey(ref servicekey.Ref, k kv.KeyValue) {
 // [servicekey.Crash]. It returns nil if there is nothing to do. The caller holds m.mu.
 func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	stored := m.crashes.stored[ref]
-	// Do not overwrite a concurrent write to the key that records the crash. The supervisor of the crashed process may just have stored
-	// the reason there.
+	// Change the crash record only if it is unchanged since it was read. The program that ran the crashed service instance may just
+	// have stored the cause of the crash there.
 	notReplaced := unchanged(ref.CrashKey(), stored.revision)
 	e, expired := m.crashes.unrecorded[ref]
 	switch {

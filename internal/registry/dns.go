@@ -38,8 +38,8 @@ const (
 	retainDelay = time.Second
 )
 
-// Initialized reports whether the data for DNS responses is available. The member must have applied the log up to its own join. The
-// service keys, if any, must also have been loaded into the in-memory mirror.
+// Initialized reports whether this member has the data to answer DNS queries. It must have applied the log entry that added it to the
+// cluster. If services are registered, it must also have loaded them into memory.
 func (d dnsSource) Initialized() bool {
 	status := d.member.Status()
 	// Log entry 1 does not prove that this member has joined the cluster, because each initial member creates it locally. So require a

@@ -16,8 +16,8 @@ import (
 const (
 	minInstances  = 5
 	failureWindow = 10 * time.Second
-	// retainTTL applies when most instances of a service fail at once. Clients still receive the failed instances for this time, which
-	// must not exceed five minutes. Ten seconds are subtracted because a key can expire late.
+	// retainTTL is how long clients still receive the failed instances of a service after most of them have failed at once. It is ten
+	// seconds below the limit of five minutes, because a key can expire late.
 	retainTTL = 5*time.Minute - 10*time.Second
 )
 
@@ -34,8 +34,8 @@ type failures struct {
 	byID  map[string]*failure // the entries of queue whose instances have not recovered
 
 	retained map[string]bool // the IDs of the keys of the kind servicekey.Retained
-	// deregistered contains the service instances that clients have removed on purpose. The registry must delete any saved copies of
-	// them. It saves such copies to keep instances listed when many fail at once.
+	// deregistered contains the service instances that clients have removed on purpose. When many instances fail at once, the registry
+	// saves copies of them to keep them listed. It must delete the copies of the instances in this set.
 	deregistered map[string]bool
 }
 
@@ -91,8 +91,8 @@ func (s *serviceState) isMassFailure() bool {
 	if failed == 0 {
 		return false
 	}
-	// A mass failure means that failed service instances outnumber healthy ones. Deregistering healthy instances must not trigger it.
-	// So count at least as many healthy instances as there were at the last failure.
+	// A mass failure means that failed service instances outnumber healthy ones. Use the healthy count from the time of the last
+	// failure if it is higher than the current one. Otherwise, merely deregistering healthy instances could look like a mass failure.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }
@@ -117,8 +117,8 @@ func (m *mirror) forgetOld(s *serviceState) {
 	s.failures.forget(func(f *failure) bool { return f.revision <= oldest })
 }
 
-// retention contains the writes that create or delete copies of service instances. When most instances of a service fail at once,
-// clients keep receiving these copies; see [service.Service.MassFailure].
+// retention contains the writes that save or delete copies of failed service instances. The copies keep the instances listed when most
+// instances of a service fail at once; see [service.Service.MassFailure].
 type retention struct {
 	ops           []kv.Op
 	starts, ends  bool // whether the operations start or end a mass failure

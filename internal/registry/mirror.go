@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// mirror is an in-memory copy of the keys of the service registry. It also records the changes that
-// the types checker and supervisor still have to process.
+// mirror is an in-memory copy of the keys of the service registry. It also records which changed health checks and services the
+// [checker] and the [supervisor] still have to process.
 type mirror struct {
 	// Set by newMirror, then read only.
 	member         Member

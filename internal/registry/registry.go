@@ -164,7 +164,7 @@ func (r *Registry) Close() {
 	r.running.Wait()
 }
 
-// run starts the registry's goroutines as soon as a registry key exists. It returns when ctx ends
+// run waits until the store contains a key of the service registry, and then starts the registry's goroutines. It returns when ctx ends
 // or the member stops.
 func (r *Registry) run(ctx context.Context) {
 	for {

@@ -40,7 +40,8 @@ func (s *supervisor) followLeadership(ctx context.Context) {
 	}
 }
 
-// markAll queues all keys of the registry for the supervisor to examine. The caller holds m.mu.
+// markAll marks all services, health checks and crashed instances as changed, so that the leader's [supervisor] examines them again.
+// The caller holds m.mu.
 func (m *mirror) markAll() {
 	m.markAllChecks()
 	m.markAllCrashes()
@@ -50,7 +51,7 @@ func (m *mirror) markAll() {
 	signal(m.wakeSupervisor)
 }
 
-// run processes changes of the registry's keys until ctx ends.
+// run updates the state of the service instances whenever their keys change, until ctx ends. It retries failed updates.
 func (s *supervisor) run(ctx context.Context) {
 	for failing := false; ; {
 		select {

@@ -30,7 +30,7 @@ type Result struct {
 	Seq uint64
 	// Index is the index of the log entry.
 	Index uint64
-	// Change is true for a configuration change and false for a [Group].
+	// Change is true if this is the result of a Raft configuration change, and false if it is the result of a [Group] of commands.
 	Change bool
 	// Values contains the results of the commands in order, or the single result of a
 	// configuration change. The slice is reused for the next Result.

@@ -168,7 +168,7 @@ func (s Stored) checkLogEnd(c Choice) error {
 	case state.Commit > last:
 		return mismatch("the log ends at entry %d, but entry %d was committed", last, state.Commit)
 	case c.ReplacesLog && isOnlyVoter(s.ID, c.Snapshot):
-		// The log has lost entries: it ends before the snapshot, although a sole voter creates its snapshots from its own log.
+		// The log ends before the snapshot. A sole voter creates its snapshots from its own log, so its log must have lost entries.
 		//
 		// With several voters, this would be no error. A follower can store the leader's snapshot, and crash before it resets its log.
 		return mismatch("the log ends at entry %d, and lacks the last entry of this member's own snapshot %d", last, c.Snapshot.Index)

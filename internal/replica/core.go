@@ -227,8 +227,8 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// The leader has a limited number of slots for uncommitted proposals. Free the slots of committed proposals now, so that the
-	// leader's own commands can use them. Otherwise, [Core.Take] could always give these slots to commands from followers.
+	// The leader limits the number of uncommitted proposals. Stop counting the newly committed ones now, so that the leader's own
+	// commands can use the room. If this were left to [Core.Take], commands from followers could always get the room first.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}
@@ -324,9 +324,9 @@ func (c *Core) ready(rd raft.Ready) {
 			c.send(m)
 		}
 	}
-	// Send vote requests only after the new term is durable; the raft library does not wait for that. Otherwise, the other voters
-	// alone could elect this member. After a crash it could then become leader of the same term again, and write different entries at
-	// the same indexes.
+	// Hold back vote requests until the new term is on disk; the raft library does not do that. Otherwise, this member could win with
+	// the others' votes, crash, and forget the term. It could then win the same term again, and write different entries at the same
+	// indexes.
 	if len(voteRequests) > 0 {
 		c.deliverWhenDurable(voteRequests)
 	}
@@ -405,7 +405,8 @@ func (c *Core) roleChanged(old State) {
 		c.startClock()
 		c.startTenure()
 	case campaignsAfterTimeout && !c.conf.isOnlyVoter(c.id):
-		// Schedule a retry now, so that a split vote does not cost another election timeout.
+		// This member has started an election. Schedule its next attempt now, so that it need not wait a full election timeout after a
+		// split vote.
 		c.planRetry()
 	case lostLeadership && mayLeadAgain:
 		// A candidate has made this leader step down, but that candidate might lose the election.

@@ -23,10 +23,10 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 	c.appends[m.GetTo()] = position
 }
 
-// appendAnswered processes a follower's MsgAppResp. The leader remembers its last MsgApp, to avoid sending the same entries twice; see
-// omitRepeatedEntries. It forgets that MsgApp once the follower accepts it.
+// appendAnswered processes a follower's MsgAppResp. The leader remembers the last MsgApp to each follower, so that it does not send the
+// same entries twice; see omitRepeatedEntries.
 //
-// A rejection changes nothing. Otherwise, each repeated rejection would make the leader resend the entries.
+// Only an acceptance makes the leader forget that MsgApp. If rejections did too, each repeated rejection would cause a resend.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
 	acceptsLastAppend := !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index

@@ -12,8 +12,8 @@ import (
 // The members exchange their progress in two fields that raft leaves unused. In a heartbeat response, Commit is the commit index on
 // the follower's disk. In a heartbeat, Index is State.Complete of the leader. Both are at least 1; older versions of Concord send 0.
 
-// olderStoreTime is for followers with an older Concord version, which never confirm that they have saved a commit index. The leader
-// assumes that they have done so after this many heartbeat intervals. They start the write after one interval.
+// olderStoreTime is the number of heartbeat intervals after which the leader assumes that a follower with an older Concord version has
+// saved a commit index. Such a follower starts saving the index after one interval, but never sends a confirmation.
 const olderStoreTime = 3
 
 // addCompletion extends the heartbeat or heartbeat response m, so that members learn when a membership change is complete. A follower

@@ -92,7 +92,8 @@ func (c *Core) receiveChange(from uint64, m changeMessage) error {
 // The leader's message to the follower contains the index of the reason in this array.
 var changeErrors = [...]error{1: ErrChangePending, 2: ErrLearnerNotReady, 3: ErrInvalidChange, 4: ErrNotLeader}
 
-// defaultReason is the index of ErrInvalidChange. The leader sends it for each error that is not in changeErrors.
+// defaultReason is the index of ErrInvalidChange in changeErrors. The leader sends this index when it rejects a configuration change
+// with an error that is not in that list.
 const defaultReason = 3
 
 func (c *Core) receiveChangeRejected(m changeRejectedMessage) error {
@@ -211,14 +212,14 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	}
 	d := c.detector
 	majorityStores := len(filter(voters, d.storesInTime)) > len(voters)/2
-	// The margin is the number of voters that can still fail without a loss of the majority. Normally it must be at least 0 after the
-	// change. If it is already negative, it only must not get worse, because a repair can take several changes.
+	// The margin is how many more voters can fail without a loss of the majority. Require a margin of at least 0 after the change. If
+	// the margin is already negative, accept a change that keeps or raises it, because a repair can take several changes.
 	requiredMargin := min(0, d.margin(c.conf.state.GetVoters()))
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// Ask the caller to retry if a majority of the new voter set may be running. These voters may be healthy, but not ready yet. After
-	// a start or an election, they need time to open and test their connections.
+	// The change is not safe now. But if a majority of the new voter set seems to be running, ask the caller to retry. After a start or
+	// an election, healthy voters need time to open and test their connections.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending

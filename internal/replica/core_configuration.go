@@ -11,7 +11,8 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// configuration is the Raft configuration of this member, with the changes in progress.
+// configuration contains this member's current Raft configuration (voters and learners). It also tracks the membership changes that are
+// in progress.
 type configuration struct {
 	state   *raftpb.ConfState
 	voters  quorum.JointConfig

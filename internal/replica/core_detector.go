@@ -123,7 +123,8 @@ type contact struct{ at, realAt int64 }
 // lagMeter measures, as a duration, how far a member's acknowledged or applied index lags behind the commit index. A rising index alone
 // does not show that the member keeps up, because the commit index can rise faster.
 type lagMeter struct {
-	// target was the commit index at the time targetAt. Both fields stay unchanged until the member has reached this index.
+	// target is the index that the member must reach next. It is a copy of the commit index, taken at the time targetAt. No new copy is
+	// taken until the member has reached target.
 	target   uint64
 	targetAt int64
 	// currentAsOf is a timestamp. The member is known to have caught up with all entries that were committed until then.
@@ -233,10 +234,11 @@ func (d *detector) responds(id uint64) bool {
 	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
 }
 
-// storesInTime reports whether a member stores committed entries within two election timeouts ([workLimit]). The member must also have
-// sent a message in the last two election timeouts.
+// storesInTime reports whether a member stores committed entries within two election timeouts ([workLimit]), and has sent a message
+// within that time.
 //
-// The age of that message keeps growing while the leader's process is suspended, because the member could stop meanwhile.
+// The message's age includes any time in which the leader's process was suspended, because the member may have stopped during that
+// time.
 func (d *detector) storesInTime(id uint64) bool {
 	if id == d.id {
 		return true
@@ -295,8 +297,8 @@ func (d *detector) hasRecentMessage(id uint64) bool {
 	return ok && d.realNow-last.realAt < d.timeouts(1)
 }
 
-// silentFor returns how long this leader has received no message from the given member. Time before the election does not count,
-// because the member then talked to the old leader. So the result is at most max(time as leader, one election timeout).
+// silentFor returns the time since this leader last received a message from the given member. The result is capped at max(time as
+// leader, one election timeout). Silence before the election is normal, because the member then talked to the old leader.
 func (d *detector) silentFor(id uint64) time.Duration {
 	silent := int64(math.MaxInt64)
 	if last, ok := d.contacts[id]; ok {
@@ -306,7 +308,7 @@ func (d *detector) silentFor(id uint64) time.Duration {
 	return time.Duration(min(silent, limit))
 }
 
-// failedFor returns the time since a member last worked, but at most the time since this member became leader.
+// failedFor returns how long the peer with this ID has not been working. Time before the local member became leader does not count.
 func (d *detector) failedFor(id uint64) time.Duration {
 	return time.Duration(d.now - max(d.peer(id).workedAt, d.roleSince))
 }

@@ -131,8 +131,8 @@ func (d *detector) wantsAck(from uint64) bool {
 	return !isCurrent && !d.hasJustClosed(p)
 }
 
-// ackReceived records that the member from has stored the log of this leader up to the index stored. commit is the leader's current
-// commit index.
+// ackReceived records how much of this leader's log a follower has stored. The arguments are the follower's ID, the last index that it
+// has stored, and the leader's current commit index.
 func (d *detector) ackReceived(from, stored, commit uint64) {
 	d.peer(from).stored.observe(stored, commit, d.now)
 }

@@ -118,8 +118,8 @@ func (d *detector) tolerance(stuck bool) int {
 		if stuck || !majorityStores {
 			return -1
 		}
-		// A majority still stores entries, so do not let the result drop below 0. A negative result would mean that the cluster has
-		// lost its majority.
+		// A majority still stores log entries, so treat a negative margin as 0. A negative tolerance would wrongly say that the cluster
+		// has lost its majority.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
 	}
 	return tolerance

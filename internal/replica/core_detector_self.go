@@ -119,7 +119,8 @@ func (d *detector) check(f ownFacts) (send bool) {
 	return true
 }
 
-// findOwnFault returns the fault that this member announces to the other members, or NoFault.
+// findOwnFault returns why this member cannot work properly, such as a full disk, or NoFault. The member announces the result to the
+// other members.
 func (d *detector) findOwnFault(f ownFacts) Fault {
 	switch {
 	case d.self.externalFault != NoFault: // a missing directory, a full or damaged disk, or a quarantine
@@ -174,8 +175,8 @@ func (d *detector) isReceivingFromLeader(leader uint64) bool {
 	return leader != d.id && d.isReceiving(leader)
 }
 
-// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop. It ignores FaultApply,
-// because applying entries slowly only delays writes.
+// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop. A member that applies
+// entries too slowly (FaultApply) still has room, because that only delays writes.
 func (d *detector) hasRoom(memoryScarce bool) bool {
 	fault := d.self.report.fault
 	storesEntries := fault == NoFault || fault == FaultApply

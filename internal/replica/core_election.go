@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
-// election decides when this member campaigns. It replaces the election timer of raft, because that
-// timer uses a global source of random numbers.
+// election decides when this member campaigns. It replaces the raft library's election timer, so that the random timeouts come from
+// this struct's own generator instead of a global one.
 type election struct {
 	random uint64 // state of the random number generator
 

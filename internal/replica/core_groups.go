@@ -28,15 +28,15 @@ type groupQueue struct {
 	lastAbandoned uint64
 }
 
-// maxGroupAge is the maximum age at which a group of commands is still forwarded or appended to the log. The limit prevents duplicate
-// execution. The client may have retried old commands at another member, and the state machine can forget their request IDs after five
-// minutes.
+// maxGroupAge keeps commands from being executed twice: an older group of commands is neither forwarded nor appended to the log. The
+// client may have retried these commands at another member. The state machine detects such duplicates by their request IDs, but can
+// forget an ID after five minutes.
 const maxGroupAge = time.Minute
 
 func (c *Core) isTooOld(g *Group) bool { return c.now-g.CreatedAt >= int64(maxGroupAge) }
 
-// failOldUnsentGroups returns an error for the unsent groups of commands that have reached maxGroupAge. These commands were not
-// executed.
+// failOldUnsentGroups gives up on the batches of commands ([Group]) that are still unsent after maxGroupAge. Their callers get
+// ErrNoLeader. These commands were not executed.
 func (c *Core) failOldUnsentGroups() {
 	q := &c.queue
 	for i := len(q.groups) - 1; i >= q.sent; i-- {

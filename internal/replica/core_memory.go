@@ -22,10 +22,10 @@ import (
 type Memory struct {
 	// Size is the memory that the state machine currently uses. Limit is the memory limit of the process; 0 means none.
 	Size, Limit int64
-	// Full means that the member accepts no more data. Scarce means that it is full, or nearly so.
+	// Full means that the member lacks the memory to accept more data. Scarce means that its memory is full or nearly full.
 	Full, Scarce bool
-	// Room is the state machine size above which the member's memory counts as nearly full. MaxSize is the largest size that is safe
-	// for a short time. Both are in bytes.
+	// Room and MaxSize are limits for the size of the state machine, in bytes. Above Room, the member's memory counts as nearly full.
+	// Up to MaxSize, the size is still safe for a short time.
 	Room, MaxSize int64
 }
 
@@ -44,8 +44,8 @@ func (s *State) hasRoomWithout(id uint64) bool {
 	return suffices(s.confState.GetVoters())
 }
 
-// fittingInterval is the minimum time between two snapshots that the leader takes for the same follower, in election timeouts. It
-// applies if the follower has run out of memory, and needs a snapshot that is small enough to load.
+// fittingInterval limits how often the leader takes a new snapshot for a follower that is out of memory and needs a smaller snapshot.
+// It is the minimum time between two such snapshots, in election timeouts.
 const fittingInterval = 10
 
 type memoryState struct {
@@ -62,8 +62,9 @@ type memoryState struct {
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// snapshotFrom is the lowest index of a snapshot that the leader may send to a peer that is out of memory. Older snapshots may be
-	// too large. It is 0 until the leader decides to take a new snapshot for this peer.
+	// snapshotFrom is used for a peer that is out of memory. When the state is small enough for that peer again, the leader requests a
+	// new snapshot and stores its applied index here. It does not send an older snapshot, which may be too large. 0 means that no
+	// snapshot is requested.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -219,8 +220,8 @@ func (c *Core) checkPause() {
 	}
 }
 
-// commitsWithoutPaused reports whether this leader can commit entries without the followers that are paused for lack of memory. During
-// its first election timeout, a leader assumes that it can.
+// commitsWithoutPaused reports whether this leader has a working majority without the followers that are paused for lack of memory. It
+// always returns true during the first election timeout after this member became leader.
 func (c *Core) commitsWithoutPaused() bool {
 	isNewLeader := c.detector.isNewLeader()
 	storesWithoutPause := func(id uint64) bool { return !c.detector.isPaused(id) && c.detector.storesInTime(id) }

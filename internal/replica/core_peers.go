@@ -32,7 +32,8 @@ type Peers struct {
 type Peer struct {
 	ID uint64
 	// SilentFor is the time since the leader last received a message from the peer. Time during which the leader's process was
-	// suspended does not count. The value is at most max(time as leader, election timeout).
+	// suspended does not count. The value is capped at the time since this member became the leader, or at one election timeout if that
+	// is longer.
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
@@ -147,8 +148,8 @@ func (c *Core) peer(id uint64) *peerState {
 	return p
 }
 
-// updatePeers is called after a change of the Raft configuration. It informs the failure detector, and deletes the records of all
-// processes that are not members.
+// updatePeers is called after a change of the Raft configuration. It passes the new member list to the failure detector, and removes
+// all non-members from c.peers.
 func (c *Core) updatePeers() {
 	c.detector.setRoster(c.conf.roster())
 	maps.DeleteFunc(c.peers, func(id uint64, _ *peerState) bool { return !slices.Contains(c.conf.members, id) })

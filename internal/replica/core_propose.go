@@ -143,7 +143,8 @@ func (p *entryPacker) add(g encodedGroup) bool {
 	return true
 }
 
-// addLocal adds this member's groups of commands to the log entry, and returns the number added.
+// addLocal adds this member's own command batches ([Group]) to the log entry that p is building. It returns how many batches it has
+// added.
 func (p *entryPacker) addLocal(c *Core, groups []*Group) int {
 	for i, g := range groups {
 		if !p.add(encodedGroup{origin: c.id, incarnation: c.incarnation, seq: g.Seq, count: g.Count, data: g.Data}) {
@@ -153,7 +154,8 @@ func (p *entryPacker) addLocal(c *Core, groups []*Group) int {
 	return len(groups)
 }
 
-// entriesAppended is called for the entries of each log write, when the write starts.
+// entriesAppended updates the core's bookkeeping for new log entries, such as their sizes and times. It is called when the write of
+// these entries to the log starts.
 func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		c.detector.observeSize(len(e.GetData()))

@@ -22,7 +22,8 @@ type Standing struct {
 	// faster disk.
 	Pause      time.Duration
 	fasterDisk bool // see diskComparison
-	// Rank is the result of [Config.Rank]. A lower rank is better. [Core.Peers] does not set this field; its caller must do so.
+	// Rank orders the voters as targets of a leadership transfer; the lowest rank is preferred. [Core.Peers] does not set this field.
+	// Its caller must set it from [Config.Rank].
 	Rank  int
 	match uint64 // the last index that it has acknowledged
 }

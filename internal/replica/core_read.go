@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// readRequest is the read request (InputRead) in progress. The leader responds with
-// its commit index after a quorum has confirmed its leadership.
+// readRequest is the state of this member's ReadIndex request in progress, which an InputRead starts. The leader answers with its
+// commit index after a quorum has confirmed its leadership.
 type readRequest struct {
 	id uint64 // of the InputRead; 0: none is in progress
 	// sent is true if raft has received the read request. A lost request is repeated; attempt and
@@ -66,7 +66,8 @@ func (c *Core) startRead() {
 	r.sentAt = c.now
 }
 
-// checkRead repeats the read request if there is no response after two heartbeat intervals.
+// checkRead marks the pending request for a read index as unsent if it has had no response for two heartbeat intervals. The request is
+// then sent again.
 func (c *Core) checkRead() {
 	if c.reads.sent && c.now-c.reads.sentAt > 2*int64(c.options.HeartbeatInterval) {
 		c.reads.sent = false

@@ -33,8 +33,8 @@ const maxReceived = 8
 
 // beginSnapshotIfDue reports whether the caller must take a snapshot now. If so, it marks the snapshot as in progress.
 //
-// A removed member takes no snapshots. It may hold the only copy of some log entries, and must be able to replicate them after a
-// restart. A snapshot that contains the removal would prevent this; see logWrites.storableCommit.
+// A removed member takes no snapshots, because they would record its removal on disk. After a restart, it could then no longer
+// replicate log entries of which it may hold the only copy. See logWrites.storableCommit.
 func (c *Core) beginSnapshotIfDue() bool {
 	s := &c.snapshots
 	if s.taking || c.writes.removal != 0 {
@@ -78,8 +78,8 @@ func (c *Core) snapshotFailed() {
 	c.snapshotsRemoved(c.snapshots.oldest)
 }
 
-// snapshotsRemoved truncates the Raft log after all snapshots older than the given index were deleted. It always keeps the entries
-// after c.storage.snapshot, even if a newer snapshot is already on disk.
+// snapshotsRemoved is called when the snapshots older than index have been deleted. It truncates the Raft log. The entries that follow
+// c.storage.snapshot always remain, even if a newer snapshot is already on disk.
 func (c *Core) snapshotsRemoved(index uint64) {
 	c.snapshots.oldest = max(c.snapshots.oldest, min(index, c.storage.snapshot.Index))
 	if !slices.ContainsFunc(c.writes.pending, func(w pendingWrite) bool { return w.truncates }) {

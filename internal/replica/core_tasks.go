@@ -50,7 +50,7 @@ func diskSize(e *raftpb.Entry) int64 {
 	return (int64(entryBytes(e)) + sector - 1) / sector * sector
 }
 
-// issueTasks passes the waiting tasks to the state machine, and then requests a snapshot if one is due.
+// issueTasks passes queued work to the state machine, such as entries to apply; see [Task]. It then requests a snapshot if one is due.
 func (c *Core) issueTasks() {
 	q := &c.tasks
 	for len(q.waiting) > 0 && !q.changing && !c.mustWaitForMemory(q.waiting[0]) {

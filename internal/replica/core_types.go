@@ -26,7 +26,7 @@ const (
 	InputPropose
 	// InputWritten: the log writes up to number Seq are durable. Writes must be reported in order.
 	InputWritten
-	// InputApplied: Applied is the result of the oldest [Task] whose result was not reported yet.
+	// InputApplied reports that a [Task] has finished. Input.Applied is its result. Tasks must be reported in order.
 	InputApplied
 	// InputRead requests a read index: the index that this member must apply before it serves a
 	// linearizable read. ID identifies the request. IDs must increase, and only one request may be
@@ -52,8 +52,8 @@ const (
 	InputSnapshotsRemoved
 	// InputSnapshotSent: the transfer of a snapshot to Peer has ended. OK reports success.
 	InputSnapshotSent
-	// InputSnapshotReceived: Snapshot was received from the member Peer, and is durable
-	// and verified. Payload is its header.
+	// InputSnapshotReceived: a snapshot has arrived from the member Input.Peer, and is durable and verified. Input.Snapshot describes
+	// the snapshot, and Input.Payload contains the snapshot's header.
 	InputSnapshotReceived
 	// InputSetReadLease sets Options.ReadLease to the value of Input.OK. A read lease that this member has already granted stays valid:
 	// the member keeps its promise not to vote.
@@ -125,8 +125,7 @@ type Output struct {
 	TruncateBefore uint64
 	// Rejected contains the invalid messages that the core has ignored.
 	Rejected []Rejected
-	// AppliedGroups contains groups of commands that the core no longer uses. The
-	// caller can reuse their memory.
+	// AppliedGroups contains the batches of proposed commands that [Core] no longer uses. The caller can reuse their memory.
 	AppliedGroups []*Group
 	// State is the state after the last input. Publish it before you send Messages.
 	State State
@@ -166,8 +165,8 @@ type Task struct {
 	// Entries contains the log entries to apply. Only the last one can be a configuration change. After such a change, [Core] waits for
 	// the result before it issues the next task.
 	Entries []*raftpb.Entry
-	// RejectChange means that the last of the Entries is a configuration change that is
-	// impossible in the current configuration.
+	// RejectChange is true if the last element of Entries is a membership change that must be rejected, because it is invalid in the
+	// current Raft configuration.
 	RejectChange bool
 	// TakeSnapshot, if not nil, requests a snapshot of the current state. Its value is the Raft configuration to store in the snapshot.
 	// Send InputApplied once the state is captured, and InputSnapshotCreated once the snapshot is on disk.
@@ -198,8 +197,8 @@ const (
 	// ResponseRead: this member can serve the read request with this ID after it has
 	// applied the entry at Index. If Err is not nil, the request has failed.
 	ResponseRead
-	// ResponseConfChange: the configuration change with this ID failed with Err. The
-	// result of an applied change comes from the Applier.
+	// ResponseConfChange: the configuration change Response.ID has failed with Response.Err. A change that was applied gets no such
+	// response; the [Applier] reports its result.
 	ResponseConfChange
 )
 
@@ -217,7 +216,7 @@ type SnapshotInfo struct {
 	ConfState   *raftpb.ConfState
 	// Time is the cluster time of the last entry in the snapshot, in milliseconds.
 	Time int64
-	// Size is the size of the state in the file, in bytes.
+	// Size is the size in bytes of the state machine's data in the snapshot file.
 	Size int64
 	// Memory is the size of the state in memory, or 0 if that is unknown. With small keys it is several times Size.
 	Memory int64
@@ -254,9 +253,9 @@ type State struct {
 	// TermCommitted means that this member is the leader and has committed an entry of
 	// its term. A leader must not serve reads before that.
 	TermCommitted bool
-	// OnlyVoter means that TermCommitted is true and the cluster has no other voter. The field
-	// Commit is then a valid read index, for two reasons. No other member can commit entries. Also,
-	// this member publishes a new commit index before it applies the committed entries.
+	// OnlyVoter means that TermCommitted is true and the cluster has no other voter. The field Commit is then a valid read index, for
+	// two reasons. No other member can commit entries. Also, readers see the new value of Commit before this member applies the newly
+	// committed entries.
 	OnlyVoter bool
 	// LeaseUntil is when this leader's read lease expires, on the clock of Input.Now; 0
 	// means that there is no lease.
@@ -291,11 +290,11 @@ type State struct {
 	// OthersHaveRoom means that enough other voters have free memory and disk space to form a majority without this member. It is
 	// always false if no memory limit is set.
 	OthersHaveRoom bool
-	// NeededPaused identifies a voter that is paused for lack of memory. It is set only if this leader has no quorum without the paused
-	// voters. Otherwise it is 0.
+	// NeededPaused is normally 0. If this leader's quorum depends on voters that are paused for lack of memory, it is the ID of one
+	// such voter.
 	NeededPaused uint64
-	// PausedRoom describes the voters that have stopped applying entries for lack of memory. It is the size in bytes of the largest
-	// state that any of them could hold; see [Memory.Room]. It is 0 if there is no such voter, or if this member is not the leader.
+	// PausedRoom is the largest [Memory.Room] (the state size that a member can hold, in bytes) among the paused voters. A paused voter
+	// has stopped applying entries for lack of memory. PausedRoom is 0 if no voter is paused, or if this member is not the leader.
 	PausedRoom int64
 	// LostIndex is the index of an entry that this member has committed, but that a later leader does not have. Normally there is no
 	// such entry, and LostIndex is 0.
@@ -316,17 +315,16 @@ func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// FailedAsLeader reports whether this member's disk is stalled, or the member has recently lost the leadership. It would then be a poor
-// leader. The argument uses the clock of Input.Now.
+// FailedAsLeader reports whether this member would be a poor leader, because its disk is stalled or it has recently lost the
+// leadership. now uses the clock of Input.Now.
 //
-// Each member tracks this itself, because a restarted leader or an older Concord version may not know of past failures.
+// Each member tracks its own failures. The current leader may not know of them, if it has restarted or runs an older Concord version.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.
 type Role uint8
 
-// Raft roles. [Core] never reports the role Learner: it reports a learner as Follower. Only code
-// that uses a Core sets the role Learner.
+// These are the Raft roles. [Core] reports a learner as Follower. The value Learner is set only outside of Core.
 const (
 	Follower Role = iota
 	PreCandidate

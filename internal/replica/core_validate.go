@@ -36,9 +36,8 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Record the acknowledgement even if checkMessage rejects it below, so that the leader keeps sending entries. Such a rejection
-	// occurs if the follower's log is longer than the leader's. That follower needs more entries to notice that the two logs conflict;
-	// see checkCommitted.
+	// checkMessage below rejects the MsgAppResp of a follower whose log is longer than the leader's. Record the response anyway, so
+	// that the leader keeps sending entries. The follower needs them to notice that the two logs conflict; see checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}
@@ -58,8 +57,9 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 		if currentTerm {
 			c.election.timerStart = c.runTime()
 			c.checkCommitted(m)
-			// After a contradiction, respond to no further MsgApp. The leader would answer a rejection with the same message, without
-			// end. Raft answers even an empty MsgApp with its commit index, which the leader would count as a copy of its own entries.
+			// If the leader lacks an entry that this member has committed, ignore every MsgApp, because any response would do harm. A
+			// rejection would make the leader resend the message forever. Even for an empty MsgApp, raft responds with this member's
+			// commit index, which the leader would mistake for an acknowledgement of its own entries.
 			if c.state.LostIndex != 0 {
 				return nil
 			}

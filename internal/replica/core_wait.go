@@ -63,7 +63,8 @@ func (c *Core) nextPeriodicTick() int64 {
 	return c.now + min(max(left, tick), 2*heartbeat)
 }
 
-// hasShortTimer reports whether a pending timeout requires a tick every TickInterval.
+// hasShortTimer reports whether the Core needs a tick every TickInterval. It does while the leader may change, or while requests, log
+// writes or a log replay are unfinished.
 func (c *Core) hasShortTimer() bool {
 	needsLeader := c.state.Leader == raft.None && !c.isRemoved()
 	leaderMayChange := needsLeader || c.election.campaignAt != 0 || c.conf.transferring
@@ -74,7 +75,8 @@ func (c *Core) hasShortTimer() bool {
 
 // isRemoved reports whether this member has applied its own removal from the cluster. If so, it no longer waits for a leader.
 //
-// The commit index on disk never includes the removal; see logWrites.storableCommit.
+// After a restart, the removal is not known to be committed, because the commit index on disk stays below it; see
+// logWrites.storableCommit.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 
 func (c *Core) heartbeatTicks() int {

@@ -64,9 +64,8 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 	changesLog := len(w.entries) > 0 || w.install.Index != 0
 	changesTermOrVote := c.writes.hardState.Term != old.Term || c.writes.hardState.Vote != old.Vote
 	if !changesLog && !changesTermOrVote {
-		// Only the commit index has changed. It needs no write of its own, because the next log
-		// write will contain it. The responses in m must still wait until earlier log writes are
-		// durable.
+		// Only the commit index has changed. Skip the disk write, because the next log write will include the commit index. w.responses
+		// must still wait until earlier log writes are durable.
 		c.deliverWhenDurable(w.responses)
 		return
 	}
@@ -83,8 +82,9 @@ func (c *Core) deliverWhenDurable(messages []*raftpb.Message) {
 	}
 }
 
-// entriesCommitted records the commit index and any removal of this member. It must be called
-// before this commit index is written to disk.
+// entriesCommitted records the index of the last entry in ents as the commit index, and notes whether an entry removes this member.
+// Call it before the commit index is written to disk, because the index on disk must stay below such an entry; see
+// logWrites.storableCommit.
 func (c *Core) entriesCommitted(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		c.writes.committed = e.GetIndex()

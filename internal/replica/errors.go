@@ -17,7 +17,7 @@ var (
 	ErrTooLarge = errors.New("replica: command too large")
 	// ErrTransferFailed means that no other member became leader in time.
 	ErrTransferFailed = errors.New("replica: leadership transfer timed out")
-	// ErrClosed means that the replica stopped before the call.
+	// ErrClosed means that a method was called on a replica that had already stopped.
 	ErrClosed = errors.New("replica: closed")
 	// ErrChangePending means that a membership change is not possible yet, but can be retried. Either another change is in progress, or
 	// the leader has not yet confirmed that the future voters work.

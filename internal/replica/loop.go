@@ -102,8 +102,8 @@ func (r *Replica) stepRequests() (stepped bool) {
 
 // dispatch hands the messages, log writes and other work in o to the goroutines that execute them.
 //
-// It publishes o.State first, because a message can let another member become leader. Local reads must know by then that this member's
-// read lease has ended.
+// It first publishes o.State, from which local reads learn that this member's read lease has ended. This must precede the messages,
+// because a message can let another member become leader.
 func (r *Replica) dispatch(o Output) {
 	r.publishState(o.State)
 	r.snapshots.installing.Store(r.core.isInstalling())

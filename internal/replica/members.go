@@ -124,7 +124,8 @@ type Leadership struct {
 	Time int64
 }
 
-// Leadership returns the current leadership. It does not block.
+// Leadership returns the term in which this member leads, and for how long it has led. The result is zero if the member is not a
+// working leader. The call does not block.
 func (r *Replica) Leadership() Leadership {
 	s := r.state.Load()
 	if s.LeaderSince == 0 || s.DiskStalled {

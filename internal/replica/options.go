@@ -26,8 +26,8 @@ type Options struct {
 	// ReadLease enables read leases, which [Replica.LeaderRead] needs; see [Replica.SetReadLease]. A quorum of members must set it.
 	// Their clock rates must differ by less than 1/8.
 	//
-	// Also set it if it may have been set before a restart. The restarted member then does not vote until any lease that it granted
-	// earlier has expired.
+	// After a restart, set ReadLease if the previous process may have had it enabled. The member then does not vote until all leases
+	// granted by that process have expired.
 	ReadLease bool
 	// UncheckedRemovals lets a leader accept a configuration change even if no majority of the resulting voters responds.
 	UncheckedRemovals bool

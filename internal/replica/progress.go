@@ -90,8 +90,8 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 	return r.id == 0 && len(r.next) == 1, nil
 }
 
-// concurrent returns how many reads could share a ReadIndex request now. The replica uses this number to decide whether to collect more
-// reads first. The result is 0 for a single read, and while the previous request is in progress.
+// concurrent returns how many reads are waiting to share the next ReadIndex request. The replica uses this number to decide whether to
+// wait for more reads. The result is 0 if only one read is waiting, or if the previous request is still in progress.
 func (r *readRounds) concurrent() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -40,8 +40,8 @@ func (g *pendingGroup) respond(values []any, err error) {
 	}
 }
 
-// proposals packs the commands of concurrent calls into groups, and returns the results
-// to the callers.
+// proposals batches the commands of concurrent calls for Raft, and delivers each command's result to its caller. A batch is called a
+// group.
 type proposals struct {
 	maxCount      int
 	maxBytes      int64
@@ -121,7 +121,8 @@ func (p *proposals) endDelay() {
 	p.open.endDelay()
 }
 
-// delayPassed wakes the Raft core when the batching timer of g expires.
+// delayPassed is called when the batch of commands g has waited long enough for further commands. It ends the wait and wakes the Raft
+// core.
 func (p *proposals) delayPassed(g *pendingGroup) {
 	p.mu.Lock()
 	delayed := g.endDelay()
@@ -168,7 +169,7 @@ const (
 	maxFreeBufferBytes = 1 << 20
 )
 
-// reuse saves the buffers of applied groups of commands for new groups.
+// reuse takes the Data buffers from groups whose commands have been applied, and keeps the buffers for later proposals.
 func (p *proposals) reuse(groups []*Group) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -180,8 +181,8 @@ func (p *proposals) reuse(groups []*Group) {
 	}
 }
 
-// openCount returns the number of commands in p.open, the batch that is being collected for the next proposal. It returns 0 while the
-// batch's delay timer runs; see [Replica.ProposeTimed].
+// openCount returns the number of commands collected in p.open for the next proposal. It returns 0 while a timer holds these commands
+// back; see [Replica.ProposeTimed].
 func (p *proposals) openCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -335,7 +336,8 @@ func (p *proposals) failSubmitted(err error) {
 	}
 }
 
-// close fails all calls. Commands that the Raft core has received may have been executed.
+// close fails all pending and future proposals. A command that had already reached the Raft core may have been executed despite the
+// error.
 func (p *proposals) close() {
 	p.setRejection(ErrClosed)
 	p.mu.Lock()

@@ -229,9 +229,8 @@ func (s *raftStorage) evict() {
 		s.head++
 	}
 	if s.head > len(s.cache)/2 {
-		// Move the cached entries to a new array. The old array must not change, because slices
-		// that the method Entries has returned still use it. On average, this copies less than one
-		// pointer per entry.
+		// More than half of the entries in the array are evicted, so copy the rest to a new array. This costs less than one pointer
+		// copy per evicted entry. Do not shift them in place: slices returned by the method Entries still use the old array.
 		s.cache = append(make([]*raftpb.Entry, 0, 2*(len(s.cache)-s.head)), s.cache[s.head:]...)
 		s.head = 0
 	}
@@ -276,7 +275,7 @@ func (s *raftStorage) compact(i uint64) error {
 	return nil
 }
 
-// sizeSample records the total bytes written to the log before the entry at index.
+// sizeSample records how many bytes had been written to the log when it reached the given index, not counting that entry.
 type sizeSample struct {
 	index   uint64
 	written int64

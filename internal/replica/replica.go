@@ -54,8 +54,8 @@ type Config struct {
 	EntryTimes *EntryTimes
 }
 
-// Replica runs one member. Its methods are safe for concurrent use. Calls that are made before Run
-// block until Run is called.
+// Replica runs Raft for one member: it writes the log and applies the committed entries. Its methods are safe for concurrent use. A
+// call that comes before Run blocks until Run starts.
 type Replica struct {
 	cfg Config // set by New, then read only
 
@@ -299,8 +299,8 @@ func (r *Replica) LeaderRead() bool {
 	return s.LeaseUntil != 0 && r.progress.applied.Load() >= s.Commit && r.cfg.Now() < s.LeaseUntil
 }
 
-// SetReadLease changes Options.ReadLease. Before enabling read leases, the caller must
-// store the new setting for the next start of the member.
+// SetReadLease changes Options.ReadLease at run time. Before passing true, save the setting on disk: after a restart, the member must
+// know that it may have granted a read lease, so that it does not vote too early.
 func (r *Replica) SetReadLease(on bool) { r.inbox.put(Input{Kind: InputSetReadLease, OK: on}) }
 
 // WaitApplied returns when this member has applied the entry at index.

@@ -19,8 +19,8 @@ type Timing struct {
 	Applied time.Time
 }
 
-// After returns the durations from start to each stage. The duration is 0 if the time
-// is unknown, and otherwise at least 1 ns.
+// After returns how long after start a log entry was queued, logged, committed and applied. A result is 0 if the time of that stage is
+// unknown, and otherwise at least 1 ns.
 func (t *Timing) After(start time.Time) (queued, logged, committed, applied time.Duration) {
 	after := func(at time.Time) time.Duration {
 		if at.IsZero() {
@@ -47,7 +47,8 @@ func (p *proposals) now() time.Time {
 // applied. That usually happens within the next 256 writes.
 const recordedWrites = 256
 
-// EntryTimes records the times of recent log entries. The zero value is ready for use.
+// EntryTimes records when recent log entries were queued for writing, became durable and were committed. The zero value is ready for
+// use.
 type EntryTimes struct {
 	mu     sync.Mutex
 	writes [recordedWrites]struct { // a ring buffer
@@ -86,8 +87,8 @@ func (t *EntryTimes) add(writes []logWork, durable time.Time) {
 	}
 }
 
-// write returns when the log write of the entry at index was queued and when it became durable.
-// Both times are zero if the write is too old to be recorded.
+// write returns two times for the log write that contained the given index: when the write was queued, and when it became durable. Only
+// recent writes are remembered; for older ones, both times are zero.
 func (t *EntryTimes) write(index uint64) (queued, durable time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

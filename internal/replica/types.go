@@ -24,17 +24,16 @@ type Machine interface {
 	// same results. results is nil if no caller on this member waits for them. Apply is
 	// also called for entries without commands. Apply must not retain the commands.
 	Apply(at Position, commands [][]byte, results []any)
-	// ApplyMembers executes change, the Context of a [ConfChange]. If the result is an
-	// error, all members reject the configuration change.
+	// ApplyMembers applies a membership change. Its bytes come from the field Context of a [ConfChange]. If the result is an error, all
+	// members reject that ConfChange.
 	ApplyMembers(at Position, change []byte) any
 	// Snapshot captures the current state. The returned function write writes this
 	// state, in another goroutine. The function release is called once, after write.
 	Snapshot() (write func(io.Writer) error, release func())
 	// Restore replaces the state by a state that Snapshot has written.
 	Restore(r io.Reader) error
-	// Maintain does a limited amount of cleanup that does not change the state, and
-	// reports whether there is more to clean up. It is called after every task, and
-	// repeatedly while there are no tasks.
+	// Maintain does a limited amount of cleanup without changing the state, and reports whether more cleanup remains. The replica calls
+	// it after each piece of work, such as applying a batch of entries, and repeatedly while the state machine is idle.
 	Maintain() (more bool)
 	// Hash returns the hash of the state, and the index of the last entry that the hash includes.
 	Hash() (index uint64, hash uint64)

@@ -204,7 +204,7 @@ func decodeForwardStatus(e envelope) forwardStatusMessage {
 	return forwardStatusMessage{term: e.readUint64(), incarnation: e.readUint64(), nextStream: e.readUint64()}
 }
 
-// changeMessage carries a configuration change from a follower to the leader of a term.
+// changeMessage forwards a Raft configuration change from a follower to the leader. The field term says which leader is meant.
 type changeMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower
@@ -221,7 +221,8 @@ func decodeChangeMessage(e envelope) changeMessage {
 	return changeMessage{term: e.readUint64(), incarnation: e.readUint64(), id: e.readUint64(), change: e.variable}
 }
 
-// changeRejectedMessage is the response to a changeMessage that the leader has not appended to its log.
+// changeRejectedMessage tells a follower that the leader has refused to append the follower's configuration change (changeMessage) to
+// the log.
 type changeRejectedMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower

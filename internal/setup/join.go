@@ -29,8 +29,8 @@ type Joiner struct {
 	Name, RootToken string
 	// Listeners contains the open ports of the new member.
 	Listeners []net.Listener
-	// PeerAddrs returns the peer addresses that the new member advertises. The argument seed is the address at which it has reached the
-	// cluster.
+	// PeerAddrs returns the peer addresses that the new member advertises. The argument seed is the address that the new member has
+	// used to contact the cluster.
 	PeerAddrs func(seed string) []string
 }
 

@@ -33,8 +33,8 @@ const (
 type Layout struct {
 	// Dir is the absolute path of the directory that contains the member's settings file, its setup state and its keys directory.
 	Dir string
-	// Service is true if the member runs as a systemd service. If it is false, the member's data and the client profile are also stored
-	// in Dir.
+	// Service is true if the member runs as a systemd service. Without systemd, Dir also contains the member's data and the client
+	// profile.
 	Service bool
 
 	uid, gid int // of the service

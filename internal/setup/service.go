@@ -20,7 +20,7 @@ func systemctl(ctx context.Context, args ...string) (string, error) {
 	return text, nil
 }
 
-// CheckService returns an error if systemd cannot start the service.
+// CheckService returns an error if Concord's systemd unit is not loaded, for example because it is masked or not installed.
 func CheckService(ctx context.Context) error {
 	state, err := systemctl(ctx, "show", "--value", "--property=LoadState")
 	if err == nil && state != "loaded" {
@@ -49,10 +49,10 @@ func StartService(ctx context.Context, restart bool) error {
 	return err
 }
 
-// ErrServiceFailed is the error of [ServiceFailure].
+// ErrServiceFailed means that the systemd service concord has failed. [ServiceFailure] returns it.
 var ErrServiceFailed = kv.Errorf(kv.Unavailable, "the service concord has failed")
 
-// ServiceFailure returns an error if the process of the service has failed.
+// ServiceFailure returns an error if systemd reports that the Concord service has failed, or is waiting for an automatic restart.
 func ServiceFailure(ctx context.Context) error {
 	state, _ := systemctl(ctx, "show", "--value", "--property=SubState") // an unknown state is no failure
 	if state != "failed" && state != "auto-restart" {

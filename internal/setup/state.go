@@ -56,7 +56,7 @@ const (
 	Complete
 )
 
-// Phase returns the phase of a machine with the state s, which can be nil.
+// Phase returns how far the setup of the machine has progressed. If s is nil, the result is [Absent].
 func (s *State) Phase() Phase {
 	switch {
 	case s == nil:

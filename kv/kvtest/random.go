@@ -85,7 +85,8 @@ func (d *comparison) run(steps int) {
 func (d *comparison) compareWatch(ctx context.Context, w kv.WatchRequest) {
 	name := fmt.Sprintf("watch [%q,%q) from %d, no put %v, no delete %v, previous %v", w.Key, w.End, w.Start, w.NoPut, w.NoDelete, w.PrevKV)
 	d.done = append(d.done, name)
-	// Request one progress notification. It marks the end of the expected events, because the reference store sends it last.
+	// Request one progress notification as an end marker. The reference store d.model sends it after all events, so the loop below
+	// knows when to stop.
 	w.ProgressRequests = requests(1)
 	var want []string
 	for batch, err := range d.model.Watch(ctx, w) {

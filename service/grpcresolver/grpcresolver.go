@@ -114,7 +114,7 @@ func (w *watcher) update(healthy []service.Instance) {
 	_ = w.cc.UpdateState(state) // an error asks the resolver to resolve again, but the watch already reports each change
 }
 
-// ResolveNow does nothing, because the watch reports each change.
+// ResolveNow does nothing. The resolver watches the service, so it already tells gRPC about each change.
 func (*watcher) ResolveNow(resolver.ResolveNowOptions) {}
 
 func (w *watcher) Close() {

@@ -26,8 +26,9 @@ func serviceConfig(cc resolver.ClientConn, policy string) string {
 	return string(text)
 }
 
-// defaultServiceConfig returns the argument of grpc.WithDefaultServiceConfig. gRPC has no API for this, so the function reads
-// unexported fields. It returns "" if the option is not set, or if a version of gRPC has other fields.
+// defaultServiceConfig returns the JSON that the application has passed to grpc.WithDefaultServiceConfig, or "" if there is none. gRPC
+// has no API for reading it, so this function reads gRPC's unexported fields. It also returns "" if the gRPC version in use lacks these
+// fields.
 func defaultServiceConfig(cc resolver.ClientConn) string {
 	v := reflect.ValueOf(cc)
 	for _, field := range []string{"cc", "dopts", "defaultServiceConfigRawJSON"} {

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/balancer/base"
 )
 
-// weightedPolicy is the name of the load balancing policy for instances with different weights. The weighted policies of
-// gRPC need load reports of the servers, or xDS.
+// weightedPolicy names Concord's own load balancing policy for instances with different weights. gRPC's weighted policies are not used,
+// because they need xDS or load reports from the servers.
 const weightedPolicy = "concord_weighted"
 
 // UseWeights makes clients distribute their calls in proportion to the weights of the instances. It registers the load
@@ -18,7 +18,7 @@ func UseWeights() {
 	balancer.Register(base.NewBalancerBuilder(weightedPolicy, weightedBuilder{}, base.Config{HealthCheck: true}))
 }
 
-// weightKey is the key of the attribute of an address that contains its weight.
+// weightKey is the key under which an address's weight is stored in its gRPC attributes.
 type weightKey struct{}
 
 type weightedBuilder struct{}

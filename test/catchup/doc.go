@@ -1,3 +1,3 @@
-// Package catchup tests that a member catches up: on a slow link, and after changes in its absence. The members are
-// real, but their disks and their network are in memory, and the time is virtual.
+// Package catchup tests that a lagging member catches up, even over a slow link, or if the cluster has changed while the member was
+// away. The tests run the real member code with in-memory disks, an in-memory network and virtual time.
 package catchup

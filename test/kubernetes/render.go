@@ -57,7 +57,7 @@ func (r *release) configure(flags ...string) (err error) {
 	return err
 }
 
-// render returns the manifests of the release by the file name of their template.
+// render renders the Helm chart for this release. It returns a map from each template's file name to the resulting manifest.
 func (r *release) render() (map[string]string, error) {
 	chart, err := loader.Load(filepath.Join(repository, chartDir))
 	if err != nil {

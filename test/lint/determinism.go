@@ -67,7 +67,8 @@ func (t *tree) checkDeterminism(f *file, info *types.Info) []finding {
 // clocks lists the functions of package time that read the clock or wait.
 var clocks = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTicker", "NewTimer"}
 
-// clockFunc returns the name of the selected function if it reads the clock or waits, otherwise "".
+// clockFunc checks whether sel refers to a function of package time that reads the clock or waits. It returns that function's name,
+// such as "time.Now", or "".
 func clockFunc(sel *ast.SelectorExpr, info *types.Info) string {
 	fn, ok := info.Uses[sel.Sel].(*types.Func)
 	if ok && fn.Pkg() != nil && fn.Pkg().Path() == "time" && slices.Contains(clocks, fn.Name()) && fn.Signature().Recv() == nil {

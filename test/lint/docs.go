@@ -74,7 +74,7 @@ func checkEmptyComments(t *tree) []finding {
 	return out
 }
 
-// receiverName returns the name of the type of a method.
+// receiverName returns the name of a method's receiver type, such as "T" for the receiver *T.
 func receiverName(fn *ast.FuncDecl) string {
 	typ := fn.Recv.List[0].Type
 	for {

@@ -43,11 +43,11 @@ func checkErrorTexts(t *tree) (out []finding) {
 	return out
 }
 
-// errorTexts contains the variables of a function that hold the message of an error.
+// errorTexts is a set of variable names in the function being linted. Each of these variables holds the text of an error.
 type errorTexts map[string]bool
 
-// visit records the variables to which the node n assigns the message of an error. It reports whether n searches or compares
-// such a message.
+// visit reports whether the syntax node n searches or compares the text of an error. If n is an assignment, visit records which of the
+// assigned variables now hold such a text.
 func (texts errorTexts) visit(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.AssignStmt:

@@ -13,11 +13,11 @@ import (
 var (
 	// link matches a Markdown link to a file, a heading, or a heading in a file.
 	link = regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)\s]+))?\)`)
-	// quotedPath matches a path of this repository in Markdown code.
+	// quotedPath matches a path in backticks that refers to a file or directory of this repository.
 	quotedPath = regexp.MustCompile("`((?:api|client|cmd|concordtest|deploy|docs|embedded|internal|kv|observe|server|test)/[\\w./-]+)`")
 	// quotedTarget matches the command "make TARGET" in Markdown code.
 	quotedTarget = regexp.MustCompile("`make ([a-z][a-z0-9-]*)")
-	// quotedTest matches the name of a test in Markdown code. testFunction matches its declaration.
+	// quotedTest matches a test name in backticks in a Markdown file. testFunction matches the declaration of a test in a Go file.
 	quotedTest   = regexp.MustCompile("`(Test[A-Z]\\w*)`")
 	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 	// heading matches a Markdown heading. notInAnchor matches the characters that are not part

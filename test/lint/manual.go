@@ -20,7 +20,8 @@ var (
 	kubernetesBlock = regexp.MustCompile("(?m)^```shell\n(kubectl|helm) ")
 )
 
-// movedPage is the beginning of a page that only keeps old links working. It needs no entry in an index.
+// movedPage is the first line of a stub in the manual, a page that exists only to keep old links working. Such a page need not be
+// listed in an index.
 const movedPage = "# This page has moved\n"
 
 // guidesWithOwnTests are not run by .ci/manual.

@@ -59,11 +59,11 @@ func (t *tree) at(f *file, n ast.Node, format string, args ...any) finding {
 	return finding{f.path, t.fset.Position(n.Pos()).Line, fmt.Sprintf(format, args...)}
 }
 
-// largestText is the maximum size of a text file in bytes. Larger files are data.
+// largestText is the size in bytes of the largest file that the linter reads. It skips larger files.
 const largestText = 1 << 20
 
-// load reads the files of a repository. It does not parse the Go files of nested modules, which are
-// subdirectories with their own go.mod file, except those of programsModule.
+// load reads the files of a repository. It does not parse Go files in subdirectories that have their own go.mod. The exception is
+// programsModule, which is parsed.
 func load(fsys fs.FS) (*tree, error) {
 	t := &tree{fsys: fsys, fset: token.NewFileSet()}
 	var nested []string

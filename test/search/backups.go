@@ -33,8 +33,8 @@ type backupAccess struct {
 	process *process // nil for the operator
 }
 
-// reach blocks a member while an injected fault makes the backup storage hang. It returns an error if ctx ends during this
-// time, or if the member's process has crashed.
+// reach simulates a member's attempt to contact the backup storage. It blocks while an injected fault makes the storage hang. It
+// returns an error if ctx ends meanwhile, or if the member's process has crashed.
 func (b backupAccess) reach(ctx context.Context) error {
 	for b.process != nil && b.disk.hangs.Load() > 0 {
 		if !sleep(ctx, 100*time.Millisecond) {

@@ -75,8 +75,8 @@ type watchBatch struct {
 type expiry struct {
 	key string
 	ttl time.Duration
-	// age is the time from sending the last request that set or renewed the TTL, until a read found the key missing. The key cannot
-	// have lived longer than this after that request.
+	// age is an upper bound for how long the key lived after its TTL was last set or renewed. It is measured from sending that request
+	// until a read found the key missing.
 	age time.Duration
 }
 
@@ -162,7 +162,7 @@ func checkRejected(rejected map[string]error, changes []change) error {
 }
 
 // check returns an error if the watch w has missed or reordered changes of its key. It is also an error if a compaction has ended w
-// unnecessarily. The argument lists the expected changes of all keys, by revision.
+// unnecessarily. The map "all" contains the expected changes of every key, by revision.
 func (w keyWatch) check(all map[kv.Revision][]change) error {
 	if len(w.batches) == 0 {
 		return nil

@@ -26,8 +26,8 @@ type raftChecker struct {
 	hashes     map[uint64]uint64       // of the state, by index
 	lastChange uint64                  // the highest index of a membership change
 	votes      map[ballot]kv.MemberID
-	// forbidden lists the members that must never send a Raft message again, each with the reason. They have lost votes or log entries,
-	// and are expected to notice this themselves.
+	// forbidden lists the members that must never send a Raft message again, each with the reason. Their stored vote or log entries are
+	// gone, and they are expected to detect this loss themselves.
 	forbidden map[kv.MemberID]string
 	appends   map[[2]kv.MemberID]repeatedAppend // by leader and follower
 	suspended bool                              // while a disaster breaks the conditions of Raft

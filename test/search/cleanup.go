@@ -13,14 +13,16 @@ import (
 
 const (
 	snapshotDir = dataDir + "/snap"
-	// maxSnapshots follows from Replica.createSnapshot, which deletes all snapshots but one before it writes the next.
+	// maxSnapshots is how many snapshots a member may have on disk. Replica.createSnapshot keeps one old snapshot while it writes a new
+	// one.
 	maxSnapshots = 2
-	// cleanupLimit leaves time for a change of the leader, and for followers that still need old entries.
+	// cleanupLimit is how long the test waits for a member to delete its old files and log entries. A leader change can delay this, and
+	// so can a follower that still needs the entries.
 	cleanupLimit = 30 * time.Second
 )
 
-// checkCleanup checks that the members of an idle cluster delete old files and entries. Faults can leave more of them until the
-// next snapshot, so each member first takes one.
+// checkCleanup checks that the members of an idle cluster delete old files and log entries. It first makes each member take a snapshot,
+// because an injected fault can delay this cleanup until the next snapshot.
 func (c *cluster) checkCleanup() error {
 	for _, p := range c.running() {
 		if p.machine.state().damaged {
@@ -31,7 +33,8 @@ func (c *cluster) checkCleanup() error {
 			if err := c.writeAndCutLog(p); err != nil {
 				return err
 			}
-			// Another attempt would hide this failure, because CutLog also deletes snapshots after it has stored one.
+			// Fail the test at once, instead of returning an error that await would retry. A retry would hide the surplus snapshots,
+			// because CutLog deletes old ones.
 			if n := p.snapshotsAtSync.Load(); n > maxSnapshots {
 				c.report.fail("%s has kept %d snapshots, want at most %d", p.machine.name, n, maxSnapshots)
 			}
@@ -45,7 +48,8 @@ func (c *cluster) checkCleanup() error {
 	return nil
 }
 
-// writeAndCutLog writes first, because a member takes no snapshot without a new entry.
+// writeAndCutLog makes the member p take a snapshot and truncate its log. It first writes a key, because a member takes a snapshot only
+// if it has a new log entry.
 func (c *cluster) writeAndCutLog(p *process) error {
 	if err := c.putOnAll([]*machine{p.machine}, "cleanup", "begins"); err != nil {
 		return err
@@ -57,12 +61,15 @@ func (c *cluster) writeAndCutLog(p *process) error {
 
 func (p *process) logStats() kv.LogStats { return p.node.Load().Wiring().Stats.Figures().Log }
 
-// checkLeftovers checks a member whose snapshots all contain the entry at the index covered.
+// checkLeftovers returns an error if the member has failed to delete obsolete data: old log entries, temporary snapshot files or
+// outdated copies of its data. Log entries up to the given index count as obsolete, so all snapshots of the member must include that
+// index.
 func (p *process) checkLeftovers(covered kv.Index) error {
 	if first := p.logStats().First; first <= covered {
 		return fmt.Errorf("the log still has entry %d, although the snapshots contain entry %d", first, covered)
 	}
-	// The temporary files of the log, the history and member.json have fixed names, so they cannot accumulate.
+	// Look for leftover temporary files only in the snapshot directory. Those of the log, the history and member.json have fixed names,
+	// so they cannot accumulate.
 	names, _ := p.machine.disk.ReadDir(snapshotDir)
 	if slices.ContainsFunc(names, func(name string) bool { return path.Ext(name) == ".tmp" }) {
 		return fmt.Errorf("a temporary file remains among the snapshots %v", names)

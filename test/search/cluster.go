@@ -120,7 +120,7 @@ func newCluster(s scenario, log *slog.Logger, r *report) *cluster {
 	}
 }
 
-// addMachine adds a machine with an empty disk. Its member starts with [cluster.supervise].
+// addMachine adds a machine with an empty disk. Call [cluster.supervise] to start a member on it.
 func (c *cluster) addMachine() *machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -172,7 +172,7 @@ func (w *workload) checkQueue(s kv.Store) error {
 	return w.locks.checkFinished()
 }
 
-// revokeLease takes a lock or a job from its holder, like 'concord lease revoke'.
+// revokeLease revokes the lease of a random client that holds a lock or a queue job, like 'concord lease revoke'.
 func revokeLease(a *action) {
 	a.command("revoke-lease", a.target, func(ctx context.Context, n *member.Node) error {
 		var leases []kv.LeaseID

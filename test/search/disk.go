@@ -74,7 +74,8 @@ func (d processDisk) Remove(name string) error {
 	return err
 }
 
-// isDiskLimiter reports whether the caller runs in the loop that frees disk space, which logs no success.
+// isDiskLimiter reports whether it was called from the member's loop that frees disk space. The test inspects the call stack because
+// that loop logs nothing when it succeeds.
 func isDiskLimiter() bool { return bytes.Contains(debug.Stack(), []byte(diskLimiter)) }
 
 // hasIncompleteWrite reports whether an intact log ends with a part of a write.
@@ -129,8 +130,10 @@ func (f processFile) Allocate(off, n int64) error {
 	return f.disk.change(func() error { return f.File.Allocate(off, n) })
 }
 
-// Sync applies injected delays and hangs only to Raft log segments and snapshots. A member holds a mutex while it syncs other
-// files, and virtual time would stop advancing as soon as another goroutine waits for that mutex.
+// Sync syncs the file. Injected disk delays and hangs affect only Raft log segments and snapshots.
+//
+// Other files are exempt because a member syncs them while it holds a mutex. Virtual time stops while another goroutine waits for that
+// mutex, so the delay would never end.
 func (f processFile) Sync() error {
 	p := f.disk.process
 	mayWait := strings.HasSuffix(f.name, ".wal") || path.Base(path.Dir(f.name)) == "snap"

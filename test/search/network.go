@@ -19,8 +19,9 @@ const clientHosts = 3
 
 func clientHost(number int) string { return fmt.Sprintf("app%d", number) }
 
-// endpoint returns the fake IP address at which a client host reaches a machine. The address encodes the numbers of both,
-// because the dial function, which all clients share, must know who is connecting. A host name would cause a real DNS query.
+// endpoint returns a fake IP address with which a client reaches a machine. It encodes the number of that machine and the number of the
+// client's host. All clients share one dial function, which learns from the address who is connecting. A DNS name would cause a real
+// DNS query.
 func endpoint(host, machine int) string { return fmt.Sprintf(endpointFormat, host, machine) }
 
 const endpointFormat = "127.1.%d.%d:2379"
@@ -57,7 +58,8 @@ func (c trustedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// serve runs the server of a member until the process is told to stop. wait returns when the server has ended.
+// serve runs a member's client-facing server in the background, until the process p is told to stop. The returned function waits until
+// the server has ended.
 func (c *cluster) serve(p *process, node *member.Node) (wait func()) {
 	if !c.servers {
 		return func() {}
@@ -106,7 +108,8 @@ type route struct{ from, to string }
 type routeFaults struct {
 	cuts  int
 	delay time.Duration
-	// smallPackets is the number of faults that drop packets above maxPacket bytes.
+	// smallPackets counts the active faults that limit the packet size on this route. While it is positive, packets above maxPacket
+	// bytes are dropped.
 	smallPackets int
 }
 
@@ -201,7 +204,7 @@ func slowLinks(a *action) {
 	}
 }
 
-// narrowLinks limits the bandwidth between the target and each other member.
+// narrowLinks injects a fault: it limits the bandwidth between the member a.target and each other member.
 func narrowLinks(a *action) {
 	rate := pick[int64](a.rng, 4<<10, 32<<10, 256<<10)
 	for _, other := range a.others() {

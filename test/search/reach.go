@@ -60,7 +60,7 @@ const (
 	tokenExpired    = "an expired token was rejected"
 )
 
-// These mechanisms have no text in the log. The search sees them on the disk or on the network.
+// These constants name actions of a member that produce no log message. The test detects them by observing the disk or the network.
 const (
 	transferAtStop  = "mechanism: transfer at a stop"
 	incompleteWrite = "mechanism: start after an incomplete write"
@@ -102,8 +102,8 @@ func checkReach(counts map[string]int) error {
 	return nil
 }
 
-// quarantineEnded is the text that a member logs when it leaves the quarantine and serves requests again. The test looks for it
-// in the log, because the next quarantine can begin before any client has noticed.
+// quarantineEnded is the text that a member logs when it serves requests again after a data mismatch. The test looks for this text
+// because clients may not notice the change: the next mismatch can follow too quickly.
 const quarantineEnded = "the data mismatch has ended"
 
 // lostWrites is the text that a member logs when it has committed entries that the leader lacks.

@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// recoveryLimit is the time after the last fault within which all members must accept writes again, with enough voters among them.
+// recoveryLimit is how long the cluster may take to recover after the last fault. By then, all members must accept writes, and the
+// cluster must have enough voters.
 const recoveryLimit = 2 * time.Minute
 
 // recover waits until the cluster is healthy again (see checkShape), and returns the number of voters. Meanwhile, it performs
@@ -113,7 +114,7 @@ func (c *cluster) checkShape() (voters int, err error) {
 // wait before it leads again. The limit covers the longest such wait, plus the transfer.
 const leaderZoneLimit = 11 * time.Minute
 
-// checkLeaderZone returns an error if a voter is in the leader zone, but the leader is not.
+// checkLeaderZone returns an error if the leader is outside the preferred zone (c.leaderZone), although a voter runs in that zone.
 func (c *cluster) checkLeaderZone() error {
 	var inZone []kv.Role
 	for _, p := range c.running() {

@@ -199,7 +199,8 @@ func (c *cluster) config(p *process, listener net.Listener) member.Config {
 	}
 }
 
-// handleExit acts as 'concord serve' and systemd do after a member has ended by itself. It returns the time until the next start.
+// handleExit is called when a member has exited without being told to. It imitates how 'concord serve' and systemd react, and returns
+// the delay before the restart.
 func (c *cluster) handleExit(p *process, err error) time.Duration {
 	m, opened := p.machine, p.node.Load() != nil
 	m.update(func(s *machineState) { s.exit = err })

@@ -97,9 +97,9 @@ func (c *client) endToken(ctx context.Context, token kv.NewAccessToken) error {
 	return err
 }
 
-// outlivesToken reports whether a watch kept working after its access token became invalid. It waits for the watch's result on the
-// channel; true means that the watch received a forbidden value. A watch that is still open after 90 s also counts, if the cluster
-// rejects a read with its token.
+// outlivesToken reports whether a watch kept working after its access token became invalid. There are two such cases. (1) The channel
+// delivers true, which means that the watch received a forbidden value. (2) The watch is still open after 90 s, although the cluster
+// rejects a read with the same token.
 func outlivesToken(watched <-chan bool, owner kv.KV, key string) bool {
 	select {
 	case result := <-watched:

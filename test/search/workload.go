@@ -104,7 +104,8 @@ func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return result, err
 }
 
-// Range reads keys. It returns kv.ErrUnavailable if the fault skipCommand has hit the member, because the result may then be wrong.
+// Range reads keys. It returns kv.ErrUnavailable if the test has made this member skip a write (see skipCommand), because the result
+// may then be wrong.
 func (c connection) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	result, err := c.Store.Range(ctx, r)
 	if !c.isTrusted() {
@@ -243,7 +244,7 @@ func (c *client) newValue() string {
 	return fmt.Sprintf("%s%d%s", valuePrefix, c.values.Add(1), strings.Repeat(".", padding))
 }
 
-// maxKeyBytes is the highest limit for keys that a member accepts.
+// maxKeyBytes is the maximum key length in this test. It is the highest value to which a member's key size limit can be set.
 const maxKeyBytes = 64 << 10
 
 // newKey returns an unused key. A few keys are very long, up to exactly the limit.

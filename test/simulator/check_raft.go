@@ -84,8 +84,8 @@ type pendingVote struct {
 	state replica.HardState
 }
 
-// checkVotes checks the votes that have become durable. All log writes up to the sequence number
-// seq are complete.
+// checkVotes passes this member's Raft votes to the simulator's safety check once they are durable. Call it when all log writes up to
+// the sequence number seq are complete.
 func (p *process) checkVotes(seq uint64) {
 	for b := &p.logWriter.votes; len(*b) > 0 && (*b)[0].seq <= seq; *b = (*b)[1:] {
 		s := (*b)[0].state
@@ -127,8 +127,8 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// Also accept a majority of the previous Raft configuration. One replica.Output can contain both the commit of this entry and a
-		// later configuration change.
+		// The Raft configuration may have changed after this entry was committed, within the same replica.Output. So also accept a
+		// majority of the configuration from before this Output.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}

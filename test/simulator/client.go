@@ -81,7 +81,8 @@ func (c *client) chooseAction() action {
 	return actGet
 }
 
-// write sends a transaction, sometimes as a user or with an access token to test permission checks.
+// write sends a transaction. To test the permission checks, it sometimes sends it as a user or with an access token. The last argument
+// describes the transaction for the linearizability checker.
 func (c *client) write(t *kv.Txn, as []registerInput) {
 	c.sendTxn(&command{txn: t, caller: c.drawCaller()}, as)
 }

@@ -26,7 +26,7 @@ type registerInput struct {
 	value, expected string
 }
 
-// registerOutput is the output of an operation. The value "" means that the key does not exist.
+// registerOutput is the result of a client operation on one key. If the field "value" is empty, the key does not exist.
 type registerOutput struct {
 	value   string
 	swapped bool

@@ -86,8 +86,8 @@ func (l *expectedLog) firstLost(recovered *logTerms) uint64 {
 		switch {
 		case ok && got == want:
 		case ok && got > want, ok == wrote && got == issued:
-			// This is not a loss. A newer leader has legally replaced the log from index i onward, and that disk write was not
-			// acknowledged yet. The new log may end before i, or have a lower term at i.
+			// The entry at index i was not lost, but legally overwritten by a newer leader. The overwrite has reached the disk,
+			// although it was not acknowledged yet. The resulting log may end before i, or have a lower term at i.
 			return 0
 		default:
 			return i

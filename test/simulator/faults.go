@@ -276,7 +276,8 @@ func (s *simulation) faultTransfer() {
 }
 
 func (s *simulation) faultSnapshot() {
-	// Skip a member that has applied no entry, because Replica.Snapshot also refuses the request in this state.
+	// Request a snapshot only from a member that has applied at least one entry. Outside of the simulator, Replica.Snapshot enforces
+	// the same rule.
 	if m := s.faultTarget(); m.running() && !m.paused && m.state.Applied > 0 {
 		m.process.step(replica.Input{Kind: replica.InputTakeSnapshot})
 	}

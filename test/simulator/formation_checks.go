@@ -70,7 +70,7 @@ func (s *formation) checkPromise(p *formationProcess) {
 	}
 }
 
-// checkNewCluster checks and records the cluster that p has just formed from its own proposal.
+// checkNewCluster verifies a cluster that the process p has proposed and just formed. It then records the cluster in the simulation.
 func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	x := p.record.Proposal
 	c := &formedCluster{sim: s, id: x.Cluster, proposal: x, voters: map[uint64]string{}, usedPlaceholders: map[uint64]bool{}}
@@ -95,8 +95,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// Normally, no server may be an initial member of two clusters. But the server that proposed the cluster d has lost its
-			// disk. The other servers may never have learned that d was formed, so they may join another cluster.
+			// Skip the check that no server is an initial member of both c and d. The proposer of d has lost its disk, so the other
+			// servers may never have learned that d was formed. They are then allowed to join c.
 			continue
 		}
 		for _, m := range x.Members {
@@ -158,8 +158,8 @@ func (s *formation) finished() bool {
 	return s.duplicatesReported()
 }
 
-// duplicatesReported reports whether each pair of separate clusters has been detected by a member.
-// It ignores clusters that have no members.
+// duplicatesReported reports whether all duplicate clusters were noticed: for any two clusters, some member has reported that both
+// exist. Clusters without members are ignored.
 func (s *formation) duplicatesReported() bool {
 	var peopled []uint64
 	for _, c := range s.clusters {

@@ -18,8 +18,8 @@ type formationProcess struct {
 	// settings contains the settings of the last start.
 	settings bootstrap.Settings
 
-	// These are three versions of the process's bootstrap record: the one on disk, the previous one, and the one being written. The
-	// previous one is kept so that an injected bug can restore it.
+	// These fields hold the process's durable state in the bootstrap protocol: the version on disk, the previous version, and the one
+	// being written. The previous version is kept so that an injected bug can restore it.
 	record, previousRecord bootstrap.Record
 	saving                 *bootstrap.Record
 
@@ -35,8 +35,8 @@ type processMemory struct {
 	writing   bool     // a record is being written
 	queue     []func() // events that wait for the end of the write
 	targets   []*queryTarget
-	// The field finished is true when the bootstrap has ended. If the field member is also true,
-	// the process is a cluster member. Otherwise, it must join an existing cluster.
+	// finished is true when the bootstrap has ended. The field member then holds the outcome: true if the process is a cluster member,
+	// false if it must still join an existing cluster.
 	finished, member bool
 	joinError        error
 }
@@ -119,7 +119,7 @@ func (p *formationProcess) restart() {
 	}
 }
 
-// crash ends the process. A record that is being written may be stored or lost.
+// crash ends the process. If the process is just saving its bootstrap state, chance decides whether that write survives.
 func (p *formationProcess) crash() {
 	p.sim.logf("%v crashes", p)
 	rec := p.saving

@@ -192,7 +192,8 @@ func kindWiped(set *formationSettings, _ uint64, r random) {
 	set.drawStartTimes(r)
 }
 
-// kindRelist configures the same scenario as kindList, but servers also lose their disks.
+// kindRelist configures a scenario in which servers form a cluster from a static list of peers, as in kindList. In addition, some
+// servers lose their disks.
 func kindRelist(set *formationSettings, seed uint64, r random) {
 	kindList(set, seed, r)
 	set.processes = max(set.processes, 2)

@@ -67,7 +67,8 @@ func (p *process) checkJournal(start replica.SnapshotInfo) error {
 	return journal.CheckFit(p.member.disk.fs, journal.DirName, p.machine.History().ID, kv.Time(end))
 }
 
-// writeJournal simulates the goroutine that writes the journal.
+// writeJournal simulates one step of the background goroutine that writes the change history to disk. It decides at random whether to
+// write anything.
 func (p *process) writeJournal() {
 	switch r := p.member.sim.journal.random; {
 	case p.journal == nil:

@@ -55,7 +55,8 @@ func (a *levelAdmin) raise() {
 
 // raiseCommand returns the command with which the member raises the feature level, or nil if it cannot do that now.
 func (m *member) raiseCommand(level uint32) (encoded []byte) {
-	// A real request starts with a linearizable read. To simulate this read, require that the member has applied all entries.
+	// A real member does a linearizable read before it raises the feature level. The simulator skips that read, and instead requires
+	// that the member has applied all entries.
 	if !m.running() || m.process.applyLoop.applied < m.sim.modelIndex {
 		return nil
 	}

@@ -22,7 +22,7 @@ type memoryState struct {
 type memberMemory struct {
 	small     bool  // the member's memory limit is too low for largeData
 	fullUntil int64 // until this time, other allocations of the process use all its memory
-	// applied is the index of the last entry that the member has applied. size is the size of the data at that time.
+	// size is the size of the member's data as of its last applied log entry. The field applied is the index of that entry.
 	size    int64
 	applied uint64
 }
@@ -50,8 +50,8 @@ func (s *simulation) faultMemory() {
 	}
 }
 
-// shrinkWhileNeeded tests voters that have stopped applying entries for lack of memory. It kills other followers, so that these voters
-// are needed for a majority. After a random delay, it ends the memory shortage by shrinking the simulated data.
+// shrinkWhileNeeded tests a majority that depends on voters that are out of memory and have stopped applying entries. To get there, it
+// kills followers that still work. After a random delay, it shrinks the simulated data, which ends the memory shortage.
 func (s *simulation) shrinkWhileNeeded() {
 	kills := s.settings.members / 2
 	for _, m := range s.members {

@@ -24,7 +24,7 @@ type networkSettings struct {
 	queue                   int           // maximum number of messages in transit per channel
 }
 
-// link is the state of one channel from one member to another.
+// link simulates a one-way connection that carries messages from one member to another.
 type link struct {
 	connection  uint64 // incremented by a reset, which drops all messages of the old connection
 	lastArrival int64  // arrival time of the newest message

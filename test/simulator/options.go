@@ -34,7 +34,7 @@ type Result struct {
 	Seed uint64
 	// Hash is a hash of all events. Runs with equal options have equal hashes.
 	Hash uint64
-	// Events is the number of events. Virtual is the simulated time.
+	// Events is the number of events that the simulation has executed. Virtual is the duration of the run in simulated time.
 	Events  uint64
 	Virtual time.Duration
 	// At is the virtual time of the violation.
@@ -52,7 +52,7 @@ type Result struct {
 	PausedResets, PausedSkips int
 	// Stats contains more counters, as text.
 	Stats string
-	// Settings contains the settings that the seed has selected, as text.
+	// Settings describes the settings of this simulation run, which were derived from its random seed.
 	Settings string
 }
 

@@ -32,8 +32,8 @@ type localProposal struct {
 	done  callback
 }
 
-// propose proposes a command on a member. It also verifies errors that mean "not executed". For example, if two of three attempts
-// return such an error, the command must have been applied at most once.
+// propose proposes cmd on the member m. If the member answers "not executed", propose checks that this is true. For example, if two of
+// three attempts get this answer, cmd must have been applied at most once.
 func (m *member) propose(cmd *command, answer callback) {
 	generation := m.generation
 	cmd.proposed++

@@ -14,8 +14,8 @@ import (
 // dataDir is the data directory on each simulated disk.
 const dataDir = "."
 
-// maxRefusals is how often a member refuses to start before the simulated operator intervenes: the operator lets it rejoin with empty
-// data, or gives up on it.
+// maxRefusals is the number of times that a member refuses to start before the simulated operator steps in. The operator then either
+// lets the member rejoin with empty data, or gives up on the member.
 const maxRefusals = 3
 
 // drawStartOptions randomly chooses the members' startup options. Members may discard their data automatically only in runs with the

@@ -40,8 +40,8 @@ func (m *model) storePiece(p *piece) {
 	m.uploads[p.Upload][p.Offset] = int64(len(p.data))
 }
 
-// finishUpload deletes the pieces of a large value that a client has uploaded for the command c. It
-// returns true if no piece was missing, or if the command has no uploaded value.
+// finishUpload reports whether all pieces of the large value of the command c have arrived. It also removes these pieces from the
+// model. It returns true if c's value was not uploaded in pieces.
 func (m *model) finishUpload(c *command) bool {
 	if c.upload == (machine.UploadID{}) {
 		return true

@@ -67,7 +67,7 @@ func output(path string, args ...string) ([]byte, error) {
 	return out, nil
 }
 
-// command is the description of a command that 'concord __commands' prints.
+// command describes one CLI command in the output of 'concord __commands'.
 type command struct {
 	Use, Short, Long, Example string
 	Aliases                   []string

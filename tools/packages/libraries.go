@@ -40,7 +40,7 @@ func libraries(out string) ([]string, error) {
 // contents contains the files of an archive by their names.
 type contents map[string][]byte
 
-// read adds the files that match the patterns to a directory of the archive.
+// read loads the files that match the glob patterns from disk, and adds them to the archive c under the directory dir.
 func (c contents) read(dir string, patterns ...string) error {
 	for _, pattern := range patterns {
 		files, err := filepath.Glob(pattern)

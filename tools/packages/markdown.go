@@ -6,7 +6,7 @@ import (
 	"regexp"
 )
 
-// manualDir is the directory in which the packages install the manual.
+// manualDir is the directory in which Concord's Linux packages install the manual.
 const manualDir = "/usr/share/doc/concord"
 
 var relativeLink = regexp.MustCompile(`\]\(([^)#:\s]+)[#)]`)

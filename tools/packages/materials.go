@@ -15,7 +15,8 @@ import (
 // materialsName is the name of the software bill of materials (SBOM). Its format is CycloneDX.
 const materialsName = "concord.cdx.json"
 
-// consoleDir contains the JavaScript libraries that the program embeds, with their list and their licences.
+// consoleDir is the directory with the JavaScript libraries of the web console. It also contains a list of these libraries, and their
+// licences.
 const consoleDir = "internal/server/console/ui/lib/"
 
 func consoleLibraries(list string) (all []cyclonedx.Component, err error) {

@@ -67,7 +67,7 @@ func routes() []httpapi.Route {
 
 // generator builds the OpenAPI document. If the declaration of a route or a type is invalid, it adds an error to errs and continues.
 type generator struct {
-	// Both fields are keyed by the name of a type. The first contains its OpenAPI schema, and the second its Go type.
+	// schemas maps the name of each type to its OpenAPI schema. The field types maps the same names to the Go types.
 	schemas *yaml.Node
 	types   map[string]reflect.Type
 	// extraTags contains the additional struct tags from [wire.ExtraTags]. The map "unused" contains those that have not been applied

@@ -9,7 +9,7 @@ import (
 
 // The description consists of YAML nodes, because Go maps would lose the order of paths and fields.
 
-// mapping returns a mapping with alternating keys and values. See [node] for the types of values.
+// mapping builds a YAML mapping from the arguments key1, value1, key2, value2, and so on. See [node] for the allowed value types.
 func mapping(pairs ...any) *yaml.Node {
 	m := &yaml.Node{Kind: yaml.MappingNode}
 	for i := 0; i < len(pairs); i += 2 {

@@ -43,7 +43,8 @@ type Config struct {
 	Addr string
 	// Domains are the domains of the server; the default is "concord". PTR records use the first domain.
 	Domains []string
-	// Datacenter is the optional label before the domain, as in the names of Consul; the default is "dc1".
+	// Datacenter is a label that queries may insert before the domain, as in Consul's DNS name web.service.dc1.consul. The default is
+	// "dc1".
 	Datacenter string
 	// Allow contains the networks whose clients receive responses. The default is the loopback
 	// networks and the private networks.

@@ -52,7 +52,8 @@ type Source interface {
 	Initialized() bool
 	// Loaded reports whether the Source can provide its data at the moment. If not, the server responds with SERVFAIL.
 	Loaded() bool
-	// Current reports whether the member receives the changes of its cluster. If not, the server delays its responses.
+	// Current reports whether the member is receiving the changes of its cluster. If not, its data may be outdated, and the DNS server
+	// delays its responses.
 	Current() bool
 	// Service returns the service with the given name, which must be in lower case. It returns nil if the service does not exist.
 	Service(name string) *Service

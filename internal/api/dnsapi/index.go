@@ -11,7 +11,7 @@ import (
 	"weak"
 )
 
-// target is the data of an SRV record. Either addr is valid, or host is an absolute name.
+// target is the destination of an SRV record. It has either an IP address (addr) or a fully qualified domain name (host).
 type target struct {
 	addr         netip.Addr
 	host         string

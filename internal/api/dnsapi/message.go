@@ -92,7 +92,7 @@ type response struct {
 	// name is the DNS name for which the next answer records are added. It is the name in the question, or the target of the last
 	// CNAME record that the server has followed.
 	name string
-	// aliases is the number of CNAME records at the start of Answer that the server has followed.
+	// aliases counts the CNAME records that the server has followed so far. They are the first records in Answer.
 	aliases int
 	// rfc2782 is true if the queried name has the form _NAME._TAG (RFC 2782). The server never answers such a name with a CNAME
 	// record, because resolvers would then return the SRV records of the CNAME's target.

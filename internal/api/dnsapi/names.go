@@ -24,8 +24,8 @@ func lowerASCII(text string) string {
 	return string(lower)
 }
 
-// splitName returns the labels of a name that package dns has decoded. The labels are in lower
-// case and contain no escapes.
+// splitName splits a DNS name, as package dns formats it, into labels. It converts the labels to lower case and decodes their backslash
+// escapes.
 func splitName(name string) []string {
 	if !strings.Contains(name, `\`) {
 		return strings.Split(lowerASCII(strings.TrimSuffix(name, ".")), ".")

@@ -149,8 +149,8 @@ func targetsFit(targets []target, domain string, space int) bool {
 	return true
 }
 
-// additionalSize returns the maximum encoded size of the A or AAAA record for an SRV target. The record's name can be compressed only
-// in a response below 16 KiB. DNS compression pointers cannot reach further.
+// additionalSize returns the maximum encoded size of the A or AAAA record for an SRV target. It assumes name compression only while the
+// response is below 16 KiB, because DNS compression pointers cannot point beyond that offset.
 func (r *response) additionalSize(record dns.RR) int {
 	if r.size < 1<<14-maxName {
 		return recordSize(record)

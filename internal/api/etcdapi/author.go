@@ -19,8 +19,9 @@ func withAuthor(ctx context.Context) context.Context {
 	return kv.WithAuthor(ctx, OriginOf(ctx).Author(stated))
 }
 
-// authorStore wraps a store, and adds a [kv.Author] to the context of each call that can change keys. Other calls get their author from
-// [API.authorize] or [authServer.change]. Watches and lease renewals need none.
+// authorStore wraps a store, and adds a [kv.Author] to the context of each call that can change keys.
+//
+// Watches and lease renewals need no author. For the remaining gRPC calls, [API.authorize] or [authServer.change] adds it.
 type authorStore struct {
 	kv.Store
 	auth kv.AuthStore // can be nil

@@ -75,8 +75,8 @@ func CredentialsOf(ctx context.Context) gate.Credentials {
 	return gate.CertificateCredentials(&info.State)
 }
 
-// OriginOf returns the origin of the gRPC call with the context ctx. For a call from the JSON
-// gateway, it is the origin of the HTTP request.
+// OriginOf returns the client address, connection and API through which the gRPC call with the context ctx has arrived. For a call from
+// the JSON gateway, the result describes the original HTTP request.
 func OriginOf(ctx context.Context) gate.Origin {
 	if h := parsedHeaders(ctx); h != nil {
 		return h.Origin

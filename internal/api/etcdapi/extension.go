@@ -22,7 +22,8 @@ func fieldsOf[T any, P interface {
 	return x, nil
 }
 
-// writeFields returns the fields that only Concord's write requests have, and the request ID.
+// writeFields extracts the extra fields that Concord adds to etcd's write requests. It also returns the request ID that these fields
+// contain.
 func writeFields(request proto.Message) (x *extension.WriteRequest, id kv.RequestID, err error) {
 	x, err = fieldsOf[extension.WriteRequest](request)
 	if err != nil || x == nil {

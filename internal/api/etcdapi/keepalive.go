@@ -96,7 +96,7 @@ func (k *keepAliveStream) enqueue(queue chan<- renewal, r renewal) bool {
 	}
 }
 
-// answerAll answers the requests in the queue until it is closed. All waiting requests are answered as one batch.
+// answerAll answers lease renewal requests until the channel queue is closed. It answers all waiting requests as one batch.
 func (k *keepAliveStream) answerAll(queue <-chan renewal) {
 	for r := range queue {
 		batch := append(make([]renewal, 0, 1+len(queue)), r)

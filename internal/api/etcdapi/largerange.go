@@ -52,8 +52,8 @@ func (r *rangeReply) endTurn() {
 	}
 }
 
-// encodeKVs encodes key-value pairs as the protobuf field RangeResponse.kvs. To save memory, it reuses one message for all pairs. It
-// zeroes the elements of the input slice.
+// encodeKVs encodes kvs as the protobuf field RangeResponse.kvs, with Concord's extension fields if wanted is true. To save memory, it
+// reuses one protobuf message for all pairs. It zeroes each element of kvs after encoding it.
 func encodeKVs(kvs []kv.KeyValue, wanted bool) []byte {
 	const field, usualOverhead = 2, 32
 	size := 0

@@ -20,7 +20,7 @@ type leaseServer struct {
 	*API
 	pb.UnsafeLeaseServer
 	renewing renewingConns
-	// renewals is a semaphore that limits the goroutines that renew leases.
+	// renewals is a semaphore that limits how many goroutines renew leases at the same time.
 	renewals chan struct{}
 }
 

@@ -95,7 +95,8 @@ type candidate struct {
 	created     kv.Revision
 	// oldest is true if no candidate has an older key: this key owns the lock or leads the election.
 	oldest bool
-	// at is the response header of the transaction that found or created the candidate's key.
+	// at is the response header of the transaction that entered this candidate into the lock or election, by creating its key or
+	// finding that the key exists.
 	at kv.Header
 	// old is the candidate's key if that key existed before this request. It is nil if this request has created the key.
 	old *kv.KeyValue
@@ -104,8 +105,8 @@ type candidate struct {
 	isPrivate bool
 }
 
-// candidateKey returns the key of a candidate, and the common prefix of all candidates
-// for the lock or election called name. The format is that of etcd's clients.
+// candidateKey returns the key prefix of the named lock or election, "NAME/", and the key with which the owner of the lease competes
+// for it, "NAME/LEASE". etcd's clients use the same format.
 func candidateKey(name []byte, lease kv.LeaseID) (prefix, key []byte) {
 	prefix = append(append(make([]byte, 0, len(name)+1), name...), '/')
 	return prefix, fmt.Appendf(nil, "%s%x", prefix, int64(lease))
@@ -196,10 +197,10 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release removes the client c from the wait queue of a lock by deleting its key, even if ctx has ended.
+// release removes the client c from a lock's wait queue by deleting its key, even if ctx has ended.
 //
-// A key that has reached the front of the queue is kept. The client may have retried its call, and may now hold the lock through that
-// key. If no retry can use the key (c.isPrivate), the key is always deleted.
+// The key is kept if it is first in the queue, because the client may have retried and now hold the lock through it. This exception
+// does not apply if c.isPrivate is true, because no retry can use such a key.
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()

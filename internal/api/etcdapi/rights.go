@@ -188,9 +188,8 @@ type authorizedStream struct {
 	sent    int // messages sent, by one goroutine
 }
 
-// recheckEvery is the number of messages that a stream sends between two permission checks. These
-// messages contain 8 MiB of an etcd snapshot, or 64 MiB of a backup. The stream does not check more
-// often, because each check needs a linearizable read.
+// recheckEvery is the number of messages after which a gRPC stream checks the caller's permission again. This is one check per 8 MiB of
+// an etcd snapshot, or per 64 MiB of a backup. Checks are this rare because each needs a linearizable read.
 const recheckEvery = 256
 
 // SendMsg sends m. Once per recheckEvery messages, it first checks the caller's permission again, and fails if the check fails.

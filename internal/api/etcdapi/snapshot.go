@@ -69,8 +69,7 @@ func (s *maintenanceServer) backup(stream pb.Maintenance_SnapshotServer) error {
 	return toStatus(w.Flush())
 }
 
-// etcdFile writes the state of this member to a temporary etcd database file. It waits until no other call
-// writes such a file.
+// etcdFile writes the state of this member to a temporary etcd database file. Concurrent calls run one at a time.
 func (s *maintenanceServer) etcdFile(ctx context.Context) (*os.File, error) {
 	select {
 	case s.writingFile <- struct{}{}:

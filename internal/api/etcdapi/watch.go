@@ -73,8 +73,8 @@ type watch struct {
 	progressRequests int
 }
 
-// requestProgress asks the store for an empty batch with the current revision, unless a
-// request is already pending. The caller holds the stream's mu.
+// requestProgress asks the store to tell this watch the current revision, unless such a request is already pending. The answer arrives
+// as a batch without events. The caller holds the stream's mu.
 func (w *watch) requestProgress() {
 	if w.feed != nil && w.feed.AskProgress() {
 		w.progressRequests++
@@ -312,7 +312,8 @@ func (ws *watchStream) deliver(w *watch, b kv.WatchBatch) bool {
 			ws.send(&pb.WatchResponse{Header: ws.header(b.Revision, w.wanted), WatchId: w.id})
 		}
 		if p := &ws.progress; p.pending && w.synced < p.minRevision {
-			// The store reported an older revision than the progress response needs, so ask the store again.
+			// The client's progress request cannot be answered until this watch has reached p.minRevision. Ask the store for the
+			// watch's progress again.
 			w.requestProgress()
 		}
 		ws.finishProgress()
@@ -347,10 +348,10 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	return out
 }
 
-// deliverEvents sends events of the watch w, and returns false if w has ended. The slice must contain all unsent events up to the given
-// revision. The caller holds mu.
+// deliverEvents sends events to the watch w, and returns false if w has ended. Pass all unsent events up to the given revision. The
+// caller holds mu.
 //
-// If a progress response is pending, events newer than progress.minRevision wait until that response was sent.
+// While the client waits for the answer to a progress request, events newer than ws.progress.minRevision are held back.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)
@@ -383,8 +384,8 @@ func (ws *watchStream) isActive(w *watch) bool { return !ws.closed && ws.watches
 
 // sendCreated confirms to the client that the watch w was created. The caller holds mu.
 //
-// If w has no start revision, a reconnecting client resumes after the revision in this response. So the response must then carry
-// exactly the revision at which w was created.
+// If w has no start revision, the response must carry exactly the revision at which w was created. The reason is that a reconnecting
+// client resumes the watch after the revision in this response.
 func (ws *watchStream) sendCreated(w *watch, at kv.Revision) {
 	w.created = true
 	if w.start != 0 {
@@ -398,7 +399,7 @@ func (ws *watchStream) sendCreated(w *watch, at kv.Revision) {
 	ws.signalCreateDone()
 }
 
-// remove handles a cancel request. It ignores unknown IDs.
+// remove cancels a watch at the client's request, and sends the confirmation. It ignores an unknown watch ID.
 func (ws *watchStream) remove(id int64) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -15,8 +15,8 @@ type filteredWatch struct {
 	to        *watch
 	selection filter.Selection
 	omitPrev  bool
-	// notified is the time of the last batch that was passed to the watch. It is used only if the
-	// client requested progress notifications.
+	// notified is when the filter last passed events or a progress notification on to the watch. It determines when the next progress
+	// notification is due, if the client has requested them.
 	notified time.Time
 }
 
@@ -60,7 +60,7 @@ func (f *filteredWatch) Take(b kv.WatchBatch, err error) (more bool) {
 	return f.to.Take(b, nil)
 }
 
-// Admit implements [watch.Admit] for the filtered watch.
+// Admit implements [watch.Admit] by passing the call on to f.to, without any filtering.
 func (f *filteredWatch) Admit(from, to kv.Revision) kv.Revision { return f.to.Admit(from, to) }
 
 // notificationDue reports whether the filtered watch must send a progress notification itself. The

@@ -28,8 +28,8 @@ type watchMemory struct {
 
 	// blocked is the number of watches that wait for the mutex of the stream.
 	blocked atomic.Int64
-	// delivered is a context that ends when the memory of the latest large watch response is released. It is nil before the first large
-	// response.
+	// delivered signals when the stream's latest large watch response no longer occupies memory: the context is then canceled. It is
+	// nil before the first large response.
 	delivered atomic.Pointer[context.Context]
 }
 
@@ -52,8 +52,8 @@ func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), e
 	}, nil
 }
 
-// sendLarge sends a response with large watch events. It stores a new context in ws.memory.delivered. That context is canceled when the
-// memory of the response is released. The caller holds mu.
+// sendLarge sends a response with large watch events. The events must count towards the memory limit until the response is delivered.
+// To signal that moment, sendLarge stores a context in ws.memory.delivered, which is canceled on delivery. The caller holds mu.
 func (ws *watchStream) sendLarge(r *pb.WatchResponse) {
 	delivered, done := context.WithCancel(context.Background())
 	ws.memory.delivered.Store(&delivered)

@@ -67,8 +67,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether w must get no progress notification for the given revision. As in etcd, this is the case if w starts
-// later than the next revision. The rule does not apply to clients that use Concord's API extensions.
+// startsAfter reports whether the watch starts later than revision at+1. As in etcd, such a watch gets no progress notification yet.
+// The result is always false for clients that use Concord's API extensions.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to
@@ -174,7 +174,8 @@ const eventsField protowire.Number = 11
 func encodeEvent(e *kv.Event) []byte         { return marshalEvent(e, false) }
 func encodeExtendedEvent(e *kv.Event) []byte { return marshalEvent(e, true) }
 
-// marshalEvent encodes an event as an element of the field events in a WatchResponse.
+// marshalEvent encodes e as one element of the protobuf field WatchResponse.events. If wanted is true, it includes Concord's extension
+// fields.
 func marshalEvent(e *kv.Event, wanted bool) []byte {
 	p := &mvccpb.Event{Kv: fromKV(new(mvccpb.KeyValue), &e.KV, wanted)}
 	if e.Type == kv.DeleteEvent {

@@ -59,7 +59,7 @@ const (
 	fieldCall, fieldKind, fieldTimeoutMs, fieldBytes = 1, 2, 3, 4
 )
 
-// maxItemOverhead is the maximum encoded size of an item without its data.
+// maxItemOverhead is the maximum number of bytes that the encoding of an [Item] needs in addition to the item's data.
 const maxItemOverhead = 48
 
 // Batch is the encoded message Batch.
@@ -67,7 +67,7 @@ type Batch []byte
 
 var batchBuffers = sync.Pool{New: func() any { return new([MaxBatchBytes]byte) }}
 
-// NewBatch returns an empty message with the capacity MaxBatchBytes.
+// NewBatch returns an empty [Batch] with room for MaxBatchBytes bytes.
 func NewBatch() Batch { return batchBuffers.Get().(*[MaxBatchBytes]byte)[:0] }
 
 // Free makes the memory of b, which must come from NewBatch, available for other messages.

@@ -14,7 +14,7 @@ const (
 	otherField
 )
 
-// Number returns the field number, or 0 for Malformed.
+// Number returns the protobuf field number in the tag t, or 0 if t is [Malformed].
 func (t Tag) Number() uint32 { return uint32(t) }
 
 // Field is a field of an encoded protobuf message. Its Tag determines whether Integer or Bytes is valid.

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// byteLimit ignores requests that are smaller than smallRequest bytes. The limit on concurrent
-	// streams already restricts the number of such requests.
+	// Requests below smallRequest bytes do not count towards a [byteLimit]. Their total size is already bounded by the limit on
+	// concurrent streams.
 	smallRequest = 64 << 10
 	// A [byteLimit] ignores requests of largeRequest bytes or more. The server limits them separately: they wait until memory is
 	// available.

@@ -32,7 +32,7 @@ type Config struct {
 	// Quota is the maximum total size of keys, values and history in bytes. A write that would exceed the quota raises the alarm
 	// NOSPACE. Zero and negative values mean no quota.
 	Quota int64
-	// CallerLimits limits the logins, watches and results of each client; default [NoLimits].
+	// CallerLimits limits each client's logins, its watches, and the memory for its read results; default [NoLimits].
 	CallerLimits CallerLimits
 	// Tokens configures the tokens that [Gate.Login] returns.
 	Tokens Tokens
@@ -51,8 +51,8 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// These stores expect a context that already contains the authenticated caller. The store "renewing" also lets a long request
-	// continue after users or roles have changed; see [Gate.Renewing].
+	// Both stores take the authenticated caller from the context of each call. The second store also lets a long request continue after
+	// users or roles have changed; see [Gate.Renewing].
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.

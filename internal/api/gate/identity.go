@@ -38,7 +38,7 @@ func (g *Gate) Authorize(ctx context.Context, c Credentials, need kv.Right) (con
 	return ctx, g.auth.Authorize(ctx, need)
 }
 
-// User returns the authenticated caller. The result is anonymous for invalid credentials.
+// User returns the caller whom the credentials c identify. If they are invalid, it returns an anonymous caller.
 func (g *Gate) User(ctx context.Context, c Credentials) (caller kv.Caller) {
 	if g.auth != nil {
 		caller, _ = g.caller(ctx, c)

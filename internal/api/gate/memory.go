@@ -32,9 +32,8 @@ func (g *Gate) ResultMemory(ctx context.Context, from Origin) ResultMemory {
 	return ResultMemory{limits: g.cfg.CallerLimits, ctx: ctx, from: from}
 }
 
-// Reserve implements [kv.Range.Reserve]. It must not wait for memory, because the store cannot
-// delete old versions of keys while this method runs. A transaction calls this method again each
-// time that its result grows.
+// Reserve reserves memory for a result; see [kv.Range.Reserve]. If none is free, it fails instead of waiting, because a waiting read
+// would keep the store from deleting old versions of keys. A transaction calls Reserve again each time its result grows.
 func (m *ResultMemory) Reserve(bytes int64) error {
 	m.needed = bytes
 	if bytes <= max(m.reserved, UnreservedBytes) {
@@ -66,8 +65,8 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 		if err == nil {
 			return res, nil
 		}
-		// For a request of the JSON gateway, m.Release does not free the memory until the HTTP response is sent. Record that the
-		// request still holds memory, because waiting for more could then deadlock.
+		// A JSON gateway request keeps its reserved memory until the HTTP response is sent, despite the m.Release below. Record this,
+		// because a request can deadlock if it holds memory while it waits for more.
 		if m.release != nil && m.from.Interface == Gateway {
 			m.holdsOther = true
 		}
@@ -75,7 +74,7 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 		if !errors.Is(err, errReserve) {
 			return res, err
 		}
-		// Reserve a little more than needed, because the result can grow before the next read.
+		// Reserve a little more memory than needed, because the result can be larger when the loop repeats the read.
 		size := m.needed + m.needed/64
 		if m.release, err = m.limits.ReserveResult(m.ctx, m.from, size, !m.holdsOther); err != nil {
 			return res, err

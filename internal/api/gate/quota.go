@@ -60,7 +60,7 @@ func (q *quotaStore) reserve(ctx context.Context, cost int64) error {
 		return nil
 	}
 	q.unchecked.Store(0)
-	// Check the caller first, so that an unauthenticated client cannot raise the alarm.
+	// The quota is used up. Authenticate the caller before going on, so that an unauthenticated client cannot raise the NOSPACE alarm.
 	if err := q.checkUser(ctx); err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (q *quotaStore) checkUser(ctx context.Context) error {
 	return err
 }
 
-// StoreSize returns the size of keys, values and history, which the quota limits.
+// StoreSize returns the number of bytes that count against the storage quota. This includes the keys, their values and their history.
 func StoreSize(st *kv.Status) int64 { return st.LiveBytes + st.HistoryBytes + st.Keys*putCost }
 
 // txnCost returns the maximum number of bytes that t can add to the store: the cost of t.Success or of t.Failure, whichever is larger.

@@ -74,7 +74,7 @@ func (s *RequestStore) releaseLastResult() {
 	s.memory.Release()
 }
 
-// Feed implements [kv.CallbackWatcher]. ctx must contain the caller.
+// Feed starts a watch that delivers its events to a handler; see [kv.CallbackWatcher]. ctx must carry the identity of the client.
 func (s *RequestStore) Feed(ctx context.Context, w kv.WatchRequest, to kv.WatchHandler) kv.CallbackWatch {
 	w.Reserve = s.memory.limits.StreamMemory(s.memory.from).ReserveEvents
 	return s.gate.Feed(ctx, w, to)
@@ -103,7 +103,7 @@ func (s *RequestStore) Reserve(bytes int64) error {
 	return nil
 }
 
-// Release releases the memory that is reserved for results.
+// Release ends all memory reservations that s has made for the results of its calls.
 func (s *RequestStore) Release() {
 	s.releaseLastResult()
 	for _, release := range s.releases {

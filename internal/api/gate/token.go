@@ -128,7 +128,7 @@ func (g *Gate) mayBeNewer(token string) bool {
 // bits; etcd uses 16 letters with 91 bits.
 const simpleLetters = 24
 
-// randomLetters returns n random letters with equal probability.
+// randomLetters returns a string of n random letters. Each letter in a-z and A-Z is equally likely.
 func randomLetters(n int) string {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	const fair = 256 / len(letters) * len(letters)

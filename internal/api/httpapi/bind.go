@@ -21,7 +21,8 @@ func Bind[Q, A any](e *wire.Endpoint[Q, A], handle func(context.Context, *Q) (A,
 	return BindRequest(e, func(r *Request, body *Q) (A, error) { return handle(r.Context(), body) })
 }
 
-// BindRequest is like [Bind], for a handler that needs the wildcard, the parameters or the store of the request.
+// BindRequest is like [Bind], but also passes the [Request] to handle. Use it if handle needs the value of the path's wildcard, the
+// query parameters or Request.Store.
 func BindRequest[Q, A any](e *wire.Endpoint[Q, A], handle func(*Request, *Q) (A, error)) Route {
 	return BindWriter(e, func(w http.ResponseWriter, r *Request, body *Q) error {
 		result, err := handle(r, body)

@@ -107,8 +107,7 @@ type Hooks struct {
 	KeepAlive func()
 	// End is called once when the stream has ended. It may be nil.
 	End func()
-	// Memory is the number of bytes that this stream needs in addition to the memory of a simple
-	// watch.
+	// Memory is how many more bytes of memory this event stream needs than an ordinary watch.
 	Memory int64
 }
 
@@ -124,8 +123,8 @@ type Event struct {
 	Data []byte
 }
 
-// Stream starts a stream and returns it. The stream continues after the handler has returned, until
-// the client disconnects or the caller closes it.
+// Stream responds to r with an event stream. The stream stays open after the HTTP handler has returned, until the client disconnects or
+// the returned Stream is closed.
 func (r *Request) Stream(w http.ResponseWriter, h Hooks) (*Stream, error) {
 	s, err := r.NewStream(h)
 	if err != nil {
@@ -243,7 +242,7 @@ func (s *Stream) end() {
 	s.streams.remove(s)
 }
 
-// retryMillis is the time after which a browser reconnects.
+// retryMillis is how long a browser waits before it reopens a broken event stream.
 const retryMillis = 1000
 
 // WriteStreamError sends err as the response to a request for an event stream. If the error is

@@ -110,8 +110,8 @@ func (r *Request) RejectConditions() error {
 		`remove the header; to change keys on a condition, use POST /v1/txn with the field "if"`)
 }
 
-// Accepts reports whether the header Accept lists a media type with a weight above 0 (RFC 9110, section
-// 12.4.2). Wildcards do not count.
+// Accepts reports whether the Accept header lists mediaType with a weight above 0 (RFC 9110, section 12.4.2). Wildcards such as text/*
+// do not count.
 func Accepts(h http.Header, mediaType string) bool { return lists(h["Accept"], mediaType) }
 
 // AcceptsEncoding is like [Accepts], for the header Accept-Encoding.

@@ -33,8 +33,8 @@ func DecodeJSON(body []byte, into any) error {
 	return invalidBody(strictjson.Unmarshal(text, into))
 }
 
-// JSONText returns a request body that can be any JSON value, in UTF-8 and without surrounding white space.
-// Like [DecodeJSON], it rejects repeated names, invalid UTF-8 and unpaired surrogates.
+// JSONText checks that body is a JSON value of any type. It returns that value in UTF-8, without surrounding white space. Like
+// [DecodeJSON], it rejects duplicate field names, invalid UTF-8 and unpaired surrogates.
 func JSONText(body []byte) ([]byte, error) {
 	text, err := toUTF8(body)
 	switch {

@@ -72,8 +72,8 @@ func (p *Params) Has(name string) bool { return p.values.Has(name) }
 // All returns all values of a parameter that can be repeated.
 func (p *Params) All(name string) []string { return p.values[name] }
 
-// Text returns the value of a parameter, or "" if the request does not have it. An empty value is invalid, because
-// the usual cause is an unset variable.
+// Text returns the value of a request parameter, or "" if it is absent. If the parameter is present but empty, Text records an error in
+// p, because the client has probably used an unset variable.
 func (p *Params) Text(name string) string {
 	text := p.TextOrEmpty(name)
 	if text == "" && p.Has(name) {
@@ -94,8 +94,7 @@ func (p *Params) TextOrEmpty(name string) string {
 	return all[0]
 }
 
-// Number returns the value of a parameter that is a number, not negative. It returns 0 if the
-// request does not have the parameter.
+// Number parses the named parameter as an integer >= 0. It returns 0 if the request does not have the parameter.
 func (p *Params) Number(name string) int64 {
 	text := p.TextOrEmpty(name)
 	if !p.Has(name) {
@@ -133,8 +132,8 @@ func (p *Params) Duration(name string) time.Duration {
 	return d
 }
 
-// Flag reports whether a parameter without a value is set, as in ?keys-only. The values true and
-// false are also accepted, in any case.
+// Flag returns the value of a boolean query parameter. Both ?keys-only and ?keys-only=true give true. A missing parameter and
+// ?keys-only=false give false. The value is case-insensitive.
 func (p *Params) Flag(name string) bool {
 	switch text := p.TextOrEmpty(name); strings.ToLower(text) {
 	case "", "true":

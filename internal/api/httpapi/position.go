@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Position is the ID of an event: REVISION@CLUSTER. It contains the cluster ID because a recreated cluster uses the same
-// revision numbers again, but has another ID.
+// Position is the ID of a server-sent event, in the form REVISION@CLUSTER. The revision alone would be ambiguous: a recreated cluster
+// uses the same revision numbers again, but has another cluster ID.
 type Position struct {
 	Revision kv.Revision
 	// Cluster is 0 if the client has sent an event ID without a cluster ID. Concord 0.2.0 used such event IDs.

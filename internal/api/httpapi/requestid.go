@@ -66,8 +66,8 @@ func (r *Request) Seed() []byte {
 	return sum[:]
 }
 
-// Repeatable returns a store that does not attach the request ID to writes. Use it for writes that are safe to execute twice. The ID
-// can deduplicate only one write, and thus stays available for the write that needs it.
+// Repeatable returns a store for writes that are safe to execute twice. These writes do not carry the request ID. A request ID can
+// deduplicate only one write, so it is saved for the write that must not be repeated.
 func (r *Request) Repeatable() Store {
 	if r.once == nil {
 		return r.Store
@@ -75,10 +75,10 @@ func (r *Request) Repeatable() Store {
 	return r.once.Store
 }
 
-// UnlessDone returns nil if r repeats a write that has already succeeded. Otherwise it returns the given error. Call it before
-// rejecting a write, because the first attempt may be the reason why a retry fails.
+// UnlessDone returns refusal, or nil if r is the retry of a write that has already succeeded. Call it before rejecting a write: a retry
+// can look invalid just because the first attempt has changed the store.
 //
-// The check needs some key that the client may read and write. That key is not changed.
+// Pass any key that the client may read and write. The check uses that key, but does not change it.
 func (r *Request) UnlessDone(key string, refusal error) error {
 	if r.once == nil {
 		return refusal

@@ -33,7 +33,8 @@ var consulPaths = []string{"/v1/kv", "/v1/session", "/v1/catalog", "/v1/health",
 const (
 	// defaultBody is the maximum size in bytes of a request body, unless [Route.Body] is set.
 	defaultBody = 64 << 10
-	// firstRead limits the initial size in bytes of the buffer for a request body.
+	// firstRead limits how many bytes are allocated for a request body in advance, whatever its Content-Length. The buffer grows as
+	// more data arrives.
 	firstRead = 64 << 10
 	// CallTimeout is the timeout of a request, except for event streams.
 	CallTimeout = 10 * time.Second
@@ -50,7 +51,8 @@ type Route struct {
 	// segment. [Request.Name] contains its value. {name} is a single segment. {name...} is the rest
 	// of the path, percent-decoded: it can contain any bytes, also // and .. segments.
 	Path string
-	// Right is the right that the caller needs. In addition, the store checks the permissions for keys.
+	// Right is the privilege that a caller needs to use this route. The permissions for individual keys are checked separately, by the
+	// store.
 	Right kv.Right
 	// Public is true if the route needs no credentials. Its caller is always anonymous.
 	Public bool
@@ -71,11 +73,10 @@ type Route struct {
 	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other routes,
 	// the server calls [Request.RejectConditions].
 	Conditional bool
-	// RequestID and Fence say whether the route supports the request ID headers and [wire.FenceHeader], respectively. A route that
-	// writes data rejects these headers if it does not support them.
+	// RequestID is true if the route supports the request ID headers. Fence is true if it supports [wire.FenceHeader]. A route that
+	// writes data rejects these headers unless it supports them.
 	//
-	// Retries are detected only for the handler's first write transaction. The handler must therefore make its change in that
-	// transaction.
+	// The route's handler must make its change in its first write transaction, because only that one is protected against retries.
 	RequestID, Fence bool
 	// Declaration describes the typed API endpoint ([wire.Endpoint]) that this route implements. It is nil for routes that serve raw
 	// values or event streams.
@@ -90,8 +91,8 @@ func (r *Route) TakesRest() bool { return strings.HasSuffix(r.Path, "...}") }
 type Store interface {
 	kv.Store
 	kv.CallbackWatcher
-	// Reserve reserves memory for results that the handler collects from several calls. bytes is
-	// their total size.
+	// Reserve reserves memory for an HTTP handler that keeps the results of several Store calls at once. bytes is the total size of
+	// these results.
 	Reserve(bytes int64) error
 	// Release releases the memory that is reserved for the results of previous calls. These
 	// results must not be used any more.
@@ -122,11 +123,12 @@ type Request struct {
 	*http.Request
 	// Params contains the query parameters.
 	Params Params
-	// Name is the value of the wildcard in the path, percent-decoded.
+	// Name is the part of the URL path that matches the route's wildcard, such as {key...}. It is percent-decoded.
 	Name string
 	// Store is the store for this request. It may be nil in tests of routes that do not use it.
 	Store Store
-	// Member is shared by all requests of a server. It may be nil in tests of routes that do not use it.
+	// Member gives HTTP handlers access to the local cluster member. All requests of a server share it. It may be nil in tests of
+	// routes that do not use it.
 	Member *Member
 
 	once      *onceStore // nil without a request ID
@@ -135,8 +137,8 @@ type Request struct {
 	fixedBody bool // no setting changes the limit of the body
 }
 
-// NewRequest returns a request for a route. ctx contains the caller. streams is nil if the
-// route has no event stream.
+// NewRequest wraps r in the [Request] that a route's handler receives. ctx carries the identity of the client. streams is nil if the
+// route serves no event stream.
 func NewRequest(ctx context.Context, r *http.Request, store Store, streams *Streams) *Request {
 	return &Request{Request: r, Store: store, ctx: ctx, streams: streams}
 }
@@ -269,8 +271,8 @@ func NoRoute(routes []Route) http.HandlerFunc {
 	}
 }
 
-// ServeOtherMethod responds to a request whose path has only routes with other methods. It lists these
-// methods, with the status 200 for OPTIONS and 405 otherwise.
+// ServeOtherMethod responds to a request whose path exists but does not support the request's HTTP method. The header Allow lists the
+// supported methods. The status is 200 for OPTIONS, and 405 otherwise.
 func ServeOtherMethod(w http.ResponseWriter, r *http.Request, allowed []string) {
 	listed := allowed
 	if get := slices.Index(allowed, http.MethodGet); get >= 0 {

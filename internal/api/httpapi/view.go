@@ -73,7 +73,7 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 // pause limits the CPU time for a large response whose keys change often.
 const restFactor = 4
 
-// follow calls send with the result of v.Read, first at once and then after changes of the keys with v.Prefix, until an error occurs.
+// follow passes the result of v.Read to send. It repeats this whenever keys under v.Prefix have changed, until an error occurs.
 func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) error {
 	for {
 		began := time.Now()

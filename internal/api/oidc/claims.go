@@ -183,8 +183,8 @@ var ownerClaims = map[string][]string{
 // wildcards; see ownerClaims.
 func checkConditions(conditions []string, issuer *trust.Issuer) error {
 	owners, selects := ownerClaims[issuer.URL], false
-	// For a public CI issuer such as GitLab, a login rule must normally identify a project. But JWTs from browser logins contain no
-	// project. For them, the rule must identify a person or group.
+	// Anybody can get a JWT from an issuer such as GitLab, so a login rule must normally name a specific project. A JWT from a browser
+	// login contains no project, so the rule must name a person or group instead.
 	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") {
 		owners = []string{"sub", "email", "groups_direct"}
 	}

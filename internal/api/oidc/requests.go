@@ -112,7 +112,7 @@ func checkURL(text string, local bool) error {
 	return fmt.Errorf("the address %.200q must start with https://", text)
 }
 
-// readKeys requests the keys of an issuer, and sets i.Keys.
+// readKeys downloads the public signing keys of the OIDC issuer i and returns them. It also stores them in i.Keys, as JSON.
 func (s *Service) readKeys(ctx context.Context, i *trust.Issuer) (keys []jose.JSONWebKey, err error) {
 	data, err := s.get(ctx, i, cmp.Or(i.KeysURL, kubernetesAPI()+"/openid/v1/jwks"))
 	if err == nil {
@@ -149,7 +149,8 @@ func (s *Service) get(ctx context.Context, i *trust.Issuer, address string) ([]b
 	return data, err
 }
 
-// clientFor returns a client for one request to an issuer, and the secret of this member for that issuer, if any.
+// clientFor returns an HTTP client for one request to the JWT issuer i. It also returns this member's credential for that issuer, if
+// any: the Kubernetes service account token, or the content of the issuer's file in s.secretsDir.
 func (s *Service) clientFor(i *trust.Issuer) (_ *http.Client, secret string, err error) {
 	transport := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: new(tls.Config), TLSHandshakeTimeout: requestTimeout,

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The endpoints that revoke or delete the credentials of a user, token or machine (offboarding), list expired tokens, and manage the
-// rules for keys with secret values.
+// These endpoints serve three purposes. Offboard ends the access of a user, token or machine. ListExpiredTokens lists expired tokens.
+// The other two manage the rules that say which keys have secret values.
 var (
 	Offboard = Endpoint[OffboardRequest, Offboarding]{
 		Method: http.MethodPost, Path: "/v1/auth/offboard", Right: kv.ManageAuth,

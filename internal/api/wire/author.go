@@ -52,8 +52,8 @@ func HasStatedFields(a *kv.Author) bool {
 	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0 || a.OverrideSchema)
 }
 
-// StatedAuthor returns the author in the headers of a request. header returns the values of a header. An invalid
-// header never rejects a write: text is shortened and repaired, and an invalid revision is ignored.
+// StatedAuthor returns the author of a write, as the client states it in the request headers. The callback looks up a header by name.
+// An invalid header never fails the write: text is shortened and repaired, and an invalid revision number is ignored.
 func StatedAuthor(header func(name string) []string) kv.Author {
 	text := func(name string, limit int) string {
 		values := header(name)
@@ -81,7 +81,7 @@ func StatedAuthor(header func(name string) []string) kv.Author {
 	}
 }
 
-// shortened returns valid UTF-8 of at most limit bytes.
+// shortened replaces invalid UTF-8 in text, and cuts the result to at most limit bytes without splitting a character.
 func shortened(text string, limit int) string {
 	text = strings.ToValidUTF8(text, "\uFFFD")
 	if len(text) > limit {

@@ -58,7 +58,7 @@ type BackupMember struct {
 	OwnDestination string `json:"own_destination,omitempty" doc:"The setting backup-to of the member."`
 }
 
-// BackupScheduleChange is a change of a BackupSchedule.
+// BackupScheduleChange is the JSON form of a request to change some settings of the backup schedule.
 type BackupScheduleChange struct {
 	Destination    *string   `json:"destination,omitempty" doc:"An absolute path on the members, or s3://BUCKET/PREFIX. It implies confirm."`
 	Recipients     *[]string `json:"recipients,omitempty" doc:"Public keys of age. An empty list turns the encryption off."`

@@ -252,7 +252,8 @@ func OptionalMillis(d *time.Duration) *int64 {
 	return &n
 }
 
-// CheckMillis returns an error if the optional field with this name does not fit into a duration.
+// CheckMillis returns an error if *millis milliseconds would overflow a time.Duration. A nil pointer is valid. name is the field name
+// for the error message.
 func CheckMillis(name string, millis *int64) error {
 	if millis != nil && duration(*millis).Milliseconds() != *millis {
 		return kv.Errorf(kv.InvalidArgument, "invalid %s %d: the maximum is %d; nothing was done", name, *millis, kv.MaxTTL.Milliseconds())

@@ -43,13 +43,13 @@ type Spec struct {
 	// RequestID and Fence are true if the endpoint supports [RequestIDHeader] and [FenceHeader].
 	RequestID, Fence bool
 
-	// Summary is one line, and Description contains further paragraphs.
+	// Summary describes the HTTP endpoint in one line. Description adds details, and can have several paragraphs.
 	Summary, Description string
 	// Wildcard describes the wildcard in Path.
 	Wildcard string
 	// Example is an example of a valid request body. If the server cannot decode a body, its error shows this example.
 	Example string
-	// Result describes a successful response; empty means "Done."
+	// Result is the description of a successful response in the generated API documentation. The default is the text "Done."
 	Result string
 	// Alternative describes a second JSON type that the endpoint can return. It is a value of the matching Go type, or nil if there is
 	// only one type.
@@ -76,7 +76,7 @@ type Param struct {
 const (
 	// Flag is a parameter that needs no value, as in ?all.
 	Flag = `type: string, enum: ["", "true", "false"]`
-	// Repeated is a text parameter that a request can contain several times.
+	// Repeated is the schema of a string parameter that can occur several times in one request.
 	Repeated = "type: array, items: {type: string}"
 )
 

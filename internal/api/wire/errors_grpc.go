@@ -22,8 +22,7 @@ const (
 	reasonStarting = "STARTING"
 )
 
-// grpcStatus is the gRPC status of an error. With the zero value, the status consists of the code
-// and the message of the error.
+// grpcStatus says how a Concord error is represented in gRPC. The zero value means that the error's own code and message are used.
 type grpcStatus struct {
 	status error
 	// messages contains etcd's messages that mean this error. etcd's own clients also distinguish
@@ -41,8 +40,8 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// like() declares a gRPC status that is not enough to identify an error. Use it if two errors share a status, or if etcd lacks the
-// error. The server then adds an identifying string to the status details.
+// like declares that an error borrows the given gRPC status. Use it if two errors share a status, or if etcd lacks the error. The
+// server then adds a string to the status details, so that clients can tell the errors apart.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
 // ownStatus returns a gRPC status with the code and the message of err. The message gets the same prefix as etcd's messages.
@@ -84,8 +83,8 @@ func (r *errorRow) toStatus(err error) error {
 	return withDetail(status.Convert(r.grpc.status), r.reason, metadata)
 }
 
-// StartingStatus returns the gRPC status of a server whose member is not open yet. The Go client retries
-// such a call.
+// StartingStatus returns the gRPC error with which a server rejects calls while its member is still starting. The Go client retries a
+// call that fails with this error.
 func StartingStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
 }

@@ -15,8 +15,9 @@ import (
 // exactly this message as proof that the write was not executed.
 func RepeatStatus() error { return status.Error(codes.Unavailable, "there is no connection available") }
 
-// NeedsRepeatStatus reports whether the client retries a rejected call only if the error is [RepeatStatus]. This is true for most calls
-// from etcd's Go client. That client retries Range, Status and List calls anyway, so the server can return the real error for them.
+// NeedsRepeatStatus reports whether the server must reject a call with the error [RepeatStatus] to make the client retry. This is true
+// for calls from etcd's Go client, except Range, Status and List calls. The client retries those anyway, so the server can return the
+// real error.
 func NeedsRepeatStatus(ctx context.Context, method string) bool {
 	reads := method == pb.KV_Range_FullMethodName || strings.HasSuffix(method, "/Status") || strings.HasSuffix(method, "List")
 	return !reads && len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0

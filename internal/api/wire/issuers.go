@@ -119,7 +119,7 @@ type Issuer struct {
 	Problem  string `json:"problem,omitempty" doc:"The error of this member's last request for the keys."`
 }
 
-// RuleSettings grants roles to the JWTs that meet all conditions.
+// RuleSettings describes a login rule: a JWT from Issuer gets Roles if it meets all conditions in Claims.
 type RuleSettings struct {
 	Issuer    string   `json:"issuer"`
 	Claims    []string `json:"claims" doc:"Conditions of the form CLAIM=PATTERN, in which * stands for any text."`

@@ -6,7 +6,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// GetIdentity is the endpoint for the data with which a client recognizes a cluster.
+// GetIdentity is the endpoint that returns the name, the ID and the certificate authority of the cluster.
 var GetIdentity = Endpoint[None, Identity]{
 	Method: http.MethodGet, Path: "/v1/cluster/identity", Right: kv.AnyUser,
 	Summary:     "Get the name, the ID and the certificate authority of the cluster.",

@@ -19,8 +19,8 @@ func EncodeJSON(v any) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// TextOf returns the two JSON fields for the key or value b. If b is valid UTF-8, it is text.
-// Otherwise text is nil, and the field with the suffix _base64 contains b.
+// TextOf converts a key or value to a pair of JSON fields, such as "key" and "key_base64". If b is valid UTF-8, the first result
+// contains b. Otherwise the first result is nil, and the second contains b in base64.
 func TextOf(b []byte) (text *string, encoded string) {
 	if utf8.Valid(b) {
 		s := string(b)

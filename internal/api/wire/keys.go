@@ -34,7 +34,7 @@ type Revision struct {
 	Revision kv.Revision `json:"revision"`
 }
 
-// Key is a key with its value. The server encodes this JSON by hand instead of using the type, so that it can send large
+// Key describes the JSON form of a key and its value. The server writes the same JSON without this struct, so that it can send large
 // values in parts.
 type Key struct {
 	_              struct{}    `doc:"A key. Keys and values that are not valid UTF-8 use the fields with _base64."`
@@ -78,7 +78,8 @@ type Transaction struct {
 	Else []Operation `json:"else,omitempty" doc:"The operations if a condition is false."`
 }
 
-// Condition is true if all set fields match the key.
+// Condition describes the expected state of a key, such as its value or version. The condition holds if the key has all given
+// properties.
 type Condition struct {
 	_              struct{}        `doc:"The key must have all these properties." schema:"additionalProperties: false"`
 	Key            *string         `json:"key,omitempty"`

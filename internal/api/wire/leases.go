@@ -59,7 +59,7 @@ type GrantedLease struct {
 	TTLMillis int64  `json:"ttl_ms" doc:"The lease does not expire earlier than this time after the client has sent the request."`
 }
 
-// FromRenewal returns the JSON form of a grant or a renewal.
+// FromRenewal returns the JSON form of a lease that was just granted or renewed.
 func FromRenewal(l kv.LeaseResult) GrantedLease {
 	return GrantedLease{ID: l.ID.String(), TTLMillis: l.TTL.Milliseconds()}
 }

@@ -103,7 +103,7 @@ type Lock struct {
 	Fence     string      `json:"fence" doc:"The value of the header Concord-Fence for writes that need the lock."`
 }
 
-// ReleasedLock is a lock that the client has released.
+// ReleasedLock is the JSON response to a request that releases a lock.
 type ReleasedLock struct {
 	_        struct{} `schema:"additionalProperties: false"`
 	Name     string   `json:"name"`

@@ -124,7 +124,7 @@ type Maintenance struct {
 // Targets is a response for the HTTP service discovery of Prometheus.
 type Targets []TargetGroup
 
-// TargetGroup describes one instance for Prometheus.
+// TargetGroup describes one service instance in the format of Prometheus's service discovery.
 type TargetGroup struct {
 	Targets []string          `json:"targets"`
 	Labels  map[string]string `json:"labels"`

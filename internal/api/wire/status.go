@@ -114,7 +114,7 @@ type Problem struct {
 	Minor  bool   `json:"minor" doc:"Whether the member still serves linearizable reads."`
 }
 
-// FromOverview returns the JSON form of an overview.
+// FromOverview converts the cluster status o, including its health assessment, to the JSON type [Status].
 func FromOverview(o *kv.Overview) Status {
 	h := o.Health()
 	s := Status{

@@ -141,7 +141,7 @@ type NewToken struct {
 	Machine     string       `json:"machine,omitempty" doc:"The machine whose root token this is. Requires the role root and no ttl_ms."`
 }
 
-// FromNewToken returns the JSON form of a token to create.
+// FromNewToken converts the request for a new access token to its JSON form.
 func FromNewToken(t *kv.NewAccessToken) NewToken {
 	return NewToken{
 		Name: t.Name, Roles: t.Roles, Permissions: fromPermissions(t.Permissions),

@@ -27,7 +27,7 @@ var (
 	ErrWrongIdentity = errors.New("the backup is encrypted for another key")
 )
 
-// Recipients are the public keys for which a backup is encrypted. Each private key can decrypt it.
+// Recipients are the public keys with which a backup is encrypted. Any one of the matching private keys can decrypt the backup.
 type Recipients []age.Recipient
 
 // Fingerprint returns a short hash of the public keys in r. It is 0 only if r is empty.
@@ -125,7 +125,8 @@ const (
 	gzipMagic = "\x1f\x8b"
 )
 
-// maxWindow limits the memory of the decoder. It is the default limit of the program zstd.
+// maxWindow limits the window size in bytes, and thus the memory use, of zstd decompression. The zstd command has the same default
+// limit.
 const maxWindow = 128 << 20
 
 // Open returns the content of r, which can be encrypted with age, compressed with zstd or gzip, or neither.

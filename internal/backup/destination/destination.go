@@ -1,4 +1,5 @@
-// Package destination stores the objects of scheduled backups in a directory or in an S3 bucket.
+// Package destination stores the files of scheduled backups in a directory or in an S3 bucket. It calls these files objects, as S3
+// does.
 package destination
 
 import (

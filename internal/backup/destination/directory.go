@@ -48,7 +48,7 @@ func (d *directory) Put(ctx context.Context, name string, write func(io.Writer) 
 // groupDir is the mode of a directory that a group shares. New files in it belong to this group.
 const groupDir = fs.ModeSetgid | 0o770
 
-// makeDirs creates the parent directories for the object name, and returns the permissions that the object's file must have.
+// makeDirs creates the parent directories of the named backup file. It returns the permissions that this file must have.
 func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) {
 	isShared := func(dir string) bool {
 		info, err := os.Stat(dir)

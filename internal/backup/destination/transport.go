@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// stallTimeout is the time without any transferred byte after which a request fails. A request has no
-// other time limit, so a slow connection can transfer large objects. Tests change it.
+// stallTimeout is how long a request may transfer no data before it fails. There is no limit on the total time, so that a slow
+// connection can transfer large objects. Tests change this variable.
 var stallTimeout = 15 * time.Second
 
 func newTransport(caFile string) (*http.Transport, error) {

@@ -19,7 +19,7 @@ const (
 	partSize = 8 << 20
 	// smallObject is the object size up to which an upload uses a small buffer, instead of allocating partSize bytes.
 	smallObject = 256 << 10
-	// abortTimeout limits the removal of the parts of a failed upload.
+	// abortTimeout is the time limit for aborting a failed S3 multipart upload, which deletes the parts that were already sent.
 	abortTimeout = 2 * time.Second
 )
 

@@ -62,7 +62,7 @@ type Consul struct {
 	// Flagged lists the keys that have Consul flags, and Locked lists the keys that a Consul session has locked. The values of these
 	// keys are copied, but the flags and the locks are not.
 	Flagged, Locked []string
-	// Reserved contains the keys that the source omits, because they start with [kv.ReservedPrefix].
+	// Reserved lists the Consul keys that are not copied, because they start with [kv.ReservedPrefix].
 	Reserved []string
 	// Filtered is true if Consul has omitted keys that the token cannot read. Before version 1.11, it does not report this.
 	Filtered bool

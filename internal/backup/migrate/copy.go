@@ -38,7 +38,8 @@ type Summary struct {
 	// changed in the target. Unchanged counts the keys that were already equal. Orphans counts the
 	// keys that were copied without a lease, because their lease is missing in the source file.
 	Keys, Written, Unchanged, Orphans int64
-	// Deleted and Extra count the keys that existed only in the target: deleted ones and kept ones.
+	// Of the keys that existed only in the target, Deleted counts those that the copy has deleted, and Extra counts those that it has
+	// kept.
 	Deleted, Extra int64
 	// Leases is the number of source leases that now exist in the target. Granted
 	// counts those that the copy created there.
@@ -123,12 +124,12 @@ type mergePass struct {
 	// extraKeys enables the handling of keys that exist in the target store but not in the source. They are deleted or only counted;
 	// see handleExtra.
 	extraKeys bool
-	// If sourceKeys is true, this pass copies all keys from the source store. Otherwise, the pass only frees space in the target store:
-	// it copies a key only if its value gets shorter and it has no lease.
+	// If sourceKeys is true, merge copies all keys from the source store. If it is false, merge copies only what frees space in the
+	// target store: keys that have no lease and whose value has become shorter.
 	sourceKeys bool
 }
 
-// merge reads source and target in key order, and writes the differences.
+// merge compares the source store with the target store in key order, and writes the differences to the target.
 func (c *Copier) merge(ctx context.Context, pass mergePass) error {
 	from := newCursor(pager.ReaderFunc(c.plan.From.Page), c.key, c.end)
 	to := newCursor(pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -222,7 +223,7 @@ func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
 	return c.add(ctx, kv.Op{Kind: kv.OpDelete, Key: t.Key})
 }
 
-// Size limits of one transaction on the target store. Every server accepts this size.
+// batchOps and batchBytes limit each transaction that the Copier writes to the target store. They are low enough for every server.
 const (
 	batchOps   = 100
 	batchBytes = 1 << 20

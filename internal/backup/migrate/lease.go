@@ -98,8 +98,8 @@ func (l *leases) grantAll(ctx context.Context) error {
 	return group.Wait()
 }
 
-// expiryPause is how long ensure waits for the target to delete an expired lease, before it tries again to create a lease with the
-// same ID.
+// expiryPause is the wait between two attempts to create a lease in the target store, while an expired lease with the same ID has not
+// been deleted there yet.
 const expiryPause = 50 * time.Millisecond
 
 // ensure creates the lease in the target store if it does not exist there, and returns its ID. If
@@ -160,8 +160,8 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// wasGranted reports whether this migration has created the lease in the target store. If so, copy the lease's keys even if they seemed
-// to exist in the target. An earlier lease with the same ID may have expired there, which deleted these keys.
+// wasGranted reports whether this migration has created the lease in the target store. If so, the caller must copy the lease's keys,
+// even those that it has seen in the target before. They may be gone, because an earlier lease with the same ID may have expired there.
 func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,7 +15,8 @@ import (
 const (
 	// objectsPerPage is the number of names that one request to S3 returns.
 	objectsPerPage = 1000
-	// idleChecks multiplies the interval between checks of the stored backups while the cluster is idle.
+	// While the cluster has no new log entries to back up, the interval between checks of the stored backups is idleChecks times as
+	// long.
 	idleChecks = 3
 	// comparedObjects is how many recent log backups are compared with the local Raft log, to detect diverged logs. Only the checksum
 	// of each backup's last entry is compared. A single comparison could miss a divergence: the first entry of a term can be identical
@@ -98,9 +99,9 @@ func (t *term) check(ctx context.Context) error {
 	t.checks.last = began
 	s := branches.Get(t.branch)
 	latest := branches.Latest()
-	// Detect a clone of this cluster that writes backups to the same destination. Its backups have a higher branch number; see
-	// [series.Branches]. Switch to an even higher number only after the clone has stopped. Otherwise, both clusters would keep raising
-	// their numbers forever.
+	// Backups are grouped in numbered branches; see [series.Branches]. A branch above this cluster's own means that a clone has written
+	// to the same destination. Start a still higher branch only after the clone has stopped. Otherwise, the two clusters would overtake
+	// each other forever.
 	hasCopy := latest.Branch > t.branch
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
 	if t.diverges(s, now.Index) || copyStopped {

@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// fullState describes the attempts to create a full backup.
+// fullState tracks whether a full backup is running, and when to retry after a failure.
 type fullState struct {
 	running bool
 	// failed is the full backup that the last attempt could not store, or zero. The next attempt reuses its snapshot. Otherwise, each

@@ -46,8 +46,8 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 		if m.Index < last.Index {
 			return last
 		}
-		// Keep the timestamps in this list at least 2 ms apart. The timestamp of a full backup must fit between any two of them; see
-		// timeOf.
+		// Keep the timestamps in this list at least 2 ms apart. This leaves room between them for the timestamp of a full backup, which
+		// timeOf may set to 1 ms before one of them.
 		earliest := last.Time.Add(2 * time.Millisecond)
 		if m.Time.Before(earliest) && earliest.Sub(m.Time) < maxClockStep {
 			m.Time = earliest
@@ -92,18 +92,18 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the restore points ([series.Mark]) for the next backup file. They cover the time from the end of the previous file
-// o up to the given Mark.
+// following returns the restore points ([series.Mark]) for the backup file that comes after the file o. The argument last is the final
+// one.
 //
-// If there were no writes for a while after o, the result includes the end of that idle time. A restore would otherwise mistake the
-// idle time for missing data.
+// A point with o's last log index is kept if its time is after the end of o. It shows that the cluster was idle until then. A restore
+// would otherwise mistake the idle time for missing data.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
 	})
 }
 
-// between returns the marks after the given log index, up to and including the given last mark. A mark is a log index with its time.
+// between returns the marks with a log index above "after", ending with the mark "last". A mark is a pair of a log index and its time.
 func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()

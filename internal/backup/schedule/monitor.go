@@ -64,8 +64,8 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 	}
 }
 
-// attempt tests the backup destination once. The last argument is a timeout, after which attempt publishes a failure. Even then,
-// attempt returns only when the test has ended, so that blocked tests do not accumulate.
+// attempt tests the backup destination once. If the test takes longer than patience, attempt reports that the destination does not
+// respond. It still waits for the test to end, so that blocked tests do not accumulate.
 func (m *monitor) attempt(ctx context.Context, p probe, patience time.Duration) (markers []string, err error) {
 	done := make(chan struct{})
 	go func() {

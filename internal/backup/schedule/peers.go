@@ -126,8 +126,8 @@ func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	return strongest(own, p.removed)
 }
 
-// strongest returns a copy of the first backup schedule that keeps backups at least as long as s does. If the copy has no public keys
-// for encryption, it also gets those of s.
+// strongest merges two backup schedules. It returns the schedule "own", with its retention extended to at least that of s. If "own" has
+// no public keys for encryption, the result uses those of s.
 func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	if len(own.Recipients) == 0 {
 		own.Recipients = s.Recipients

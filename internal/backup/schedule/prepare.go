@@ -12,15 +12,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// prepareTimeout limits the test of a destination before a schedule is stored.
+// prepareTimeout is the time limit for testing a backup destination. The test runs before a backup schedule is stored.
 const prepareTimeout = 20 * time.Second
 
 // Prepare applies the change c to the backup schedule old, tests the backup destination, and returns the new schedule.
 func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
 	next := old
 	confirmed := c.Confirm || c.Destination != nil
-	// Detect a backup schedule that was removed below feature level 4. Such a removal also erased the settings for interval, encryption
-	// and retention. Higher levels keep these settings.
+	// Detect a backup schedule that was removed while the cluster's feature level was below 4. At those levels, a removal also erases
+	// the settings for interval, encryption and retention. From level 4 on, it keeps them.
 	removedWithoutTrace := old.Destination == "" && old.Version > 0 && old.Interval == 0
 	switch {
 	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):

@@ -38,8 +38,8 @@ func markerDir(cluster kv.ClusterID) string { return cluster.String() + "/storag
 type probe struct {
 	store   destination.Store
 	cluster kv.ClusterID
-	// object is the name of the temporary object that the test writes to the backup destination. Tests that can run at the same time use
-	// different names.
+	// object is the name of the temporary object that this probe writes to test the backup destination. Probes that can run at the same
+	// time use different names.
 	object string
 	// marker is the name of a file that must exist in the backup destination, or "" for none. The file shows that the members share the
 	// same storage; see markerText.
@@ -63,11 +63,10 @@ func (r *Runner) probe(cfg *Config, marker, purpose string) probe {
 	}
 }
 
-// run tests the backup destination. It returns the sorted names of the marker files there, which show whether members share the same
-// storage.
+// run tests the backup destination. The destination contains marker files that identify it. run returns their sorted names, so that
+// members can tell whether they share the same storage.
 //
-// A call to a hung file server can block forever. The test therefore uses its own goroutine, so that this method can return when ctx
-// ends.
+// A hung file server can block a call forever. The test therefore has its own goroutine, so that run can return when ctx ends.
 func (p probe) run(ctx context.Context) ([]string, error) {
 	type result struct {
 		markers []string
@@ -183,8 +182,8 @@ func (p probe) roundTrip(ctx context.Context) error {
 	return err
 }
 
-// markerError means that a directory lacks the expected marker file, and is therefore not the storage that the cluster uses for
-// backups.
+// markerError means that a directory is not the cluster's backup storage. The cluster recognizes its storage by a marker file, and this
+// directory lacks that file.
 type markerError struct {
 	store destination.Store
 	name  string

@@ -33,12 +33,12 @@ type Host interface {
 // member's own backup settings. Its exported fields must not change after the first call of a method.
 type Runner struct {
 	Host Host
-	// Own contains the member's own backup settings, which must be valid.
+	// Own contains this member's local backup settings, which apply if the cluster stores no schedule. They must be valid.
 	Own kv.BackupSchedule
 	// Open returns the store of a destination, with the S3 settings of the member. It does not contact the store.
 	Open   func(location string) (destination.Store, error)
 	Logger *slog.Logger
-	// UploadInterval is the value of [Config.UploadInterval].
+	// UploadInterval is the time between two uploads of log entries to the backup destination; see [Config.UploadInterval].
 	UploadInterval time.Duration
 
 	marks markList // kept when the schedule changes
@@ -48,8 +48,8 @@ type Runner struct {
 // errReplaced is the cause with which Run cancels the context of the running backups when the schedule has changed.
 var errReplaced = errors.New("the backup schedule has changed")
 
-// Report returns the member's own backup settings, and the result of its last test of the destination. The result is nil before the
-// first test.
+// Report returns the member's own backup settings, and the outcome of its last test of the backup destination. The outcome is nil
+// before the first test.
 func (r *Runner) Report() (kv.BackupSchedule, *kv.BackupTest) { return r.Own, r.test.Load() }
 
 // Run creates backups until ctx ends. Whenever the stored schedule changes, it restarts this work with the new schedule.
@@ -86,8 +86,8 @@ func takeServerMarker(s *kv.StoredBackupSchedule) (found bool) {
 	return found
 }
 
-// takeEncryptedMarker removes the suffix [machine.EncryptedMarker] from s.Marker, and reports whether the suffix was present. A restore
-// from an encrypted backup adds the suffix if the restored schedule lacks that backup's public keys.
+// takeEncryptedMarker removes the suffix [machine.EncryptedMarker] from s.Marker, and reports whether it was present. The suffix means
+// that the cluster was restored from an encrypted backup, but the schedule has no public keys to encrypt new backups.
 func takeEncryptedMarker(s *kv.StoredBackupSchedule) (found bool) {
 	s.Marker, found = strings.CutSuffix(s.Marker, machine.EncryptedMarker)
 	return found

@@ -69,7 +69,8 @@ type Config struct {
 
 // The comments of the following durations state their values for the default UploadInterval.
 
-// tick is the interval at which the leader checks for due backup work, and at which each member records a [series.Mark]: 1 second.
+// tick returns how often the leader checks for due backup work, normally once per second. At the same interval, each member records its
+// log index and state hash as a [series.Mark].
 func (c *Config) tick() time.Duration { return c.UploadInterval / 10 }
 
 // firstPause returns the delay before the first retry of a failed backup task. With the default UploadInterval, it is 5 seconds.
@@ -146,7 +147,7 @@ func Run(ctx context.Context, member Member, cfg Config) {
 	}
 }
 
-// wait waits for the next tick. It returns false if ctx has ended.
+// wait sleeps for the duration that s.tick returns. It returns false if ctx has ended.
 func (s *scheduler) wait(ctx context.Context) bool { return sleep(ctx, s.tick()) }
 
 // sleep returns false if ctx has ended.
@@ -164,8 +165,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// Try to avoid a linearizable read: an unchanged applied index already shows that there were no new writes. This holds only if
-		// the member knows a leader and was not suspended. Otherwise it may have missed writes.
+		// If the applied index is unchanged, there were no new writes, and the linearizable read below can be skipped. But a member
+		// that knows no leader, or whose process was suspended, may have missed writes. It must do the read.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
 			extended := s.marks.extend(applied, now)

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// readBytes limits the total size of the log entries that an upload reads from the Raft log in one batch.
+	// readBytes limits how many bytes of entries are read at a time while the Raft log is copied to the backup destination.
 	readBytes = 256 << 10
 	// A full backup starts early if the log entries that were uploaded since the last full backup are larger than both minLogBytes and
 	// that backup. This limits the number of entries that a restore must replay.
@@ -93,7 +93,8 @@ func (t *term) result(ctx context.Context, task task, err error) {
 	t.publish()
 }
 
-// interrupted reports whether err may only be due to the end of ctx, the loss of leadership, or a change of the backup schedule.
+// interrupted reports whether a backup task that returned err may have been interrupted instead of having failed. This is so if ctx has
+// ended, this member is no longer the leader, or the backup schedule was replaced.
 func (t *term) interrupted(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || !t.leads() || errors.Is(err, errReplaced)
 }
@@ -110,8 +111,8 @@ func (t *term) step(ctx context.Context) {
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// Pending log entries should be uploaded before a full backup starts. So a full backup that has only just become due waits for the
-	// next call. It starts at once, however, if the stored backups are incomplete.
+	// Pending log entries should be uploaded before a full backup starts. So start it only if it was already due before the upload
+	// above; otherwise it waits for the next call of step. Do not wait if the stored backups are incomplete.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)

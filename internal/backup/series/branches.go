@@ -18,8 +18,8 @@ func (b Branches) search(branch int) (int, bool) {
 	return slices.BinarySearchFunc(b, branch, func(s *Series, branch int) int { return cmp.Compare(s.Branch, branch) })
 }
 
-// Get returns the backups of one branch, which is one version of the Raft log; see [Branches]. If there are none, it returns an empty
-// [Series].
+// Get returns the backups of the branch with the given number, or an empty [Series]. A new branch begins when a cluster restarts from
+// an old copy of its data; see [Branches].
 func (b Branches) Get(branch int) *Series {
 	if i, found := b.search(branch); found {
 		return b[i]
@@ -103,8 +103,9 @@ func (s *Series) start() time.Time {
 	return s.Fulls[0].From
 }
 
-// Follows compares the backup times of two clusters. It reports whether the backups in b begin after those in the argument end, as they
-// do after a restore. An overlap shorter than MaxSilence is tolerated. A longer overlap means that both clusters ran at the same time.
+// Follows reports whether the cluster of b has succeeded an earlier cluster, as after a restore. That is the case if b's backups start
+// after the earlier cluster's backups have ended. An overlap shorter than MaxSilence is tolerated. A longer one means that both
+// clusters ran at the same time.
 func (b Branches) Follows(earlier Branches) bool {
 	began := b[0].start()
 	earlierEnd := earlier.Latest().Newest().To

@@ -48,8 +48,8 @@ func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) 
 	return fmt.Errorf("%v/%s is damaged: %w", r.Store, o.Name(), err)
 }
 
-// recordingReader wraps a reader of the destination, and remembers its read error. Without this record, the caller could not
-// distinguish a failed read from a damaged object, because the decoders report both in the same way.
+// recordingReader reads an object from the backup storage, and remembers the error if a read fails. This lets the caller tell a failed
+// read from a damaged object, which the decoders report in the same way.
 type recordingReader struct {
 	in       io.Reader
 	progress io.Writer

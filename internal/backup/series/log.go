@@ -100,7 +100,8 @@ type logReader struct {
 	buffer bytes.Buffer
 }
 
-// newLogReader reads the header, and compares it with the name of the object.
+// newLogReader returns a reader for o, a part of the Raft log in the backup storage. It reads the file header from "in", and checks
+// that the header agrees with o's file name.
 func newLogReader(in io.Reader, o Object) (*logReader, error) {
 	r := &logReader{in: bufio.NewReader(in), next: o.First}
 	b, err := r.fill(logPrelude)
@@ -147,7 +148,7 @@ func (r *logReader) fill(n int) ([]byte, error) {
 	return r.buffer.Bytes(), err
 }
 
-// entry returns the next entry. Its data is valid until the next call.
+// entry reads the next Raft log entry from the backup file. The entry's Data is valid until the next call.
 func (r *logReader) entry() (e wal.Entry, err error) {
 	r.buffer.Reset()
 	b, err := r.fill(entryPrelude)

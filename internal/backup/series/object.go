@@ -26,7 +26,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Object is a full backup or an upload of log entries.
+// Object describes one file at the backup destination. The file contains either a full backup or a range of Raft log entries.
 type Object struct {
 	Cluster kv.ClusterID
 	Branch  int
@@ -38,7 +38,7 @@ type Object struct {
 	// This backup file can restore the cluster to times between From and To. Both have millisecond precision.
 	From, To time.Time
 	Sum      uint32
-	// Keys is the fingerprint of the public keys for which the object is encrypted, or 0 if the object is not encrypted.
+	// Keys is the fingerprint of the public keys with which this backup file is encrypted, or 0 for an unencrypted file.
 	Keys uint32
 
 	Size     int64
@@ -65,8 +65,8 @@ func (o Object) Name() string {
 		o.Cluster, o.position(), o.First, o.Term, o.From.UTC().Format(timeLayout), to, o.Sum, o.Keys, suffix)
 }
 
-// position returns the start of the object's file name, which consists of the branch number and the last log index. Sorting by name
-// therefore sorts by these two numbers.
+// position returns the start of the backup file's name. It consists of o.Branch and the last log index, both padded with zeros, so that
+// the names sort by these two numbers.
 func (o Object) position() string { return fmt.Sprintf("b%04d-%016x", o.Branch, o.Last) }
 
 // IsFullName reports whether name, without directories, is that of a full backup.
@@ -81,7 +81,8 @@ func parseName(name string) (o Object, ok bool) {
 	if len(path) != 3 {
 		return o, false
 	}
-	// Ignore parse errors. An invalid field becomes zero, so that o.Name() differs from name in the check below.
+	// Parse errors can be ignored here. The check below rebuilds the name from the parsed fields, and an invalid field makes the result
+	// differ from the input.
 	number := func(text string) uint64 {
 		text, _, _ = strings.Cut(text, ".")
 		n, _ := strconv.ParseUint(text, 16, 63)
@@ -119,7 +120,8 @@ func parseName(name string) (o Object, ok bool) {
 type Series struct {
 	Cluster kv.ClusterID
 	Branch  int
-	// Fulls and Logs are sorted by the index Last, and then by time.
+	// Fulls lists the full backups, and Logs the backups of log entries. Both are sorted by their last Raft index ([Object.Last]), and
+	// then by time.
 	Fulls, Logs []Object
 
 	leftovers []leftover
@@ -159,8 +161,8 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but omits the log uploads from before the newest verified full backup. It looks for that full backup in
-// the branch with the given number; see [Branches]. If the number is too high, it uses the latest branch.
+// ListRecent is like [List], but omits the Raft log backups that are older than the newest verified full backup. The last argument
+// selects the version of the log in which to look for that full backup; see [Branches]. If it is too high, the latest version is used.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 // chain finds the uploads that continue a state.
 type chain struct {
 	logs []Object
-	// minFirst[i] is the lowest log index in the uploads logs[i:]. The slice is therefore sorted. A binary search in it finds the last
-	// upload that starts at or before a given index.
+	// minFirst[i] is the lowest Raft index in logs[i:], so minFirst is sorted. This allows a binary search for the last element of logs
+	// that starts at or before a given Raft index.
 	minFirst []uint64
 }
 
@@ -35,8 +35,8 @@ func (c chain) next(from Object) (Object, bool) {
 	return c.logs[i], true
 }
 
-// follow returns the consecutive log uploads that are needed to get from the given backup object to the log index "last". It stops
-// early at a gap.
+// follow returns the backed-up pieces of the Raft log that continue the given backup object up to the given log index, in order. If a
+// piece is missing, it returns only those before the gap.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
 	for from.Last < last {
 		next, ok := c.next(from)
@@ -52,7 +52,7 @@ func (c chain) follow(from Object, last uint64) (logs []Object) {
 // noLimit is greater than all log indexes.
 const noLimit = 1 << 63
 
-// Chain returns the backup object base, followed by the uploads of log entries that continue it without a gap.
+// Chain returns the given backup file, followed by the Raft log backups that continue from it without a gap.
 func (s *Series) Chain(base Object) []Object {
 	return append([]Object{base}, s.chain().follow(base, noLimit)...)
 }
@@ -74,7 +74,7 @@ type Period struct {
 	From, To time.Time
 	Fulls    int   // the number of full backups
 	Size     int64 // of all objects
-	// Encrypted and Plain report whether at least one object is encrypted, and at least one is not.
+	// Encrypted is true if at least one backup file of the period is encrypted. Plain is true if at least one is unencrypted.
 	Encrypted, Plain bool
 
 	end Object // the last object

@@ -28,8 +28,9 @@ type Reader struct {
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
-	// UnknownUntil is normally zero. Otherwise, the backups have no exact times for the changes between Rebuilt.Time and UnknownUntil.
-	// The rebuilt state may lack such a change, even one made before the requested restore time.
+	// UnknownUntil is normally zero. It is set if the backups do not say exactly when some changes were made, only that it was between
+	// Rebuilt.Time and UnknownUntil. The rebuilt state may lack these changes, even if they were made before the requested restore
+	// time.
 	UnknownUntil time.Time
 	// Ambiguous is true if the clock of a member was wrong, with the result that more than one state matches the requested time.
 	Ambiguous bool
@@ -46,7 +47,7 @@ type LimitError struct {
 	Cause error
 	// Last is the nearest restorable time at or before the requested time. It is zero if there is none.
 	Last time.Time
-	// First is the earliest point in time that can be restored. It is set only if Last is zero.
+	// First is the earliest restorable time. It is set instead of Last if nothing can be restored at or before the requested time.
 	First time.Time
 
 	newestIntact bool // a verification has found damage, but the newest state can be restored
@@ -105,8 +106,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// Skip a full backup that may contain changes from after the requested time. A backup taken after that time is safe only if it
-		// ends before the log index target.First.
+		// Skip a full backup that may contain changes from after the requested time. A backup with a later timestamp is still usable if
+		// all its log entries precede those of the restore target.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -142,8 +143,9 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	return nil, &LimitError{Cause: skipped[0]}
 }
 
-// NewestReadable rebuilds the newest state. If an object for that state is damaged or cannot be decrypted, it returns the error
-// together with the newest older state that it can rebuild. The state is nil if it can rebuild none.
+// NewestReadable rebuilds the cluster's newest state from its backups. If a backup file that it needs is damaged or cannot be
+// decrypted, it falls back to the newest state that it can rebuild, and also returns the error. The state is nil if it can rebuild
+// none.
 func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 	for !r.Series.Empty() {
 		b, err := r.Rebuild(ctx, time.Time{})
@@ -154,8 +156,8 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// The rebuild may have failed because a decryption key is missing. Older backups may be encrypted differently. So retry with
-		// only those backups whose encryption keys differ from those of the newest full backup.
+		// The rebuild may have failed because the decryption key of the newest full backup is missing. Older backups may use other
+		// keys. So drop all backups that use the same keys as that backup, and retry with the rest.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -173,10 +175,10 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the last log position that a restore to the given time must replay. It searches the backup file of the argument
-// "target". If that is a full backup, the state hash in the result is 0.
+// findStop returns the log position at which a restore to the given time must stop. It searches the backup file target.Object. For a
+// full backup, the result has no state hash.
 //
-// If the backups do not cover the time, findStop returns an error, but also a position that the caller can try.
+// If the backups do not cover the time, findStop returns an error, together with a position that the caller can still try.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
 	if !target.Full {
@@ -192,8 +194,8 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	// The requested time is after the end of this backup object. Check that a later upload continues the log without a gap. A gap could
-	// hide changes from before the requested time.
+	// The backup file target.Object ends before the requested time. Check that a later backup file continues the Raft log without a
+	// gap. A gap could hide changes from before the requested time.
 	logs := r.Series.chain().follow(target.Object, target.Last+1)
 	if len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
@@ -217,10 +219,11 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 // idle period.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil returns the time of the next restore point if a point-in-time restore may be incomplete, and otherwise zero.
+// unknownUntil detects that a restore to the requested time may miss changes. It then returns the time of the next restore point,
+// otherwise zero.
 //
-// The risk exists if the chosen restore point is much older than the requested time, and the cluster was not idle. The member that
-// makes the backups may have been stopped or disconnected. Changes from that period then have timestamps that are too late.
+// The sign is a long period without restore points although the cluster was not idle. The member that makes backups may have been down
+// or disconnected, and has then recorded the changes of that period with a later time.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
@@ -323,8 +326,9 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	// The restore has all entries that it needs, so do not read the rest of the file. The rest may be damaged, but a [LimitError] may
-	// have promised the user that a restore up to here works. Only [Reader.Verify] reads to the end.
+	// The restore has all entries that it needs. Skip the rest of the file, so that damage there cannot fail the restore. An earlier
+	// attempt may have found such damage, and told the user that a restore up to here works ([LimitError]). Only [Reader.Verify] reads
+	// to the end.
 	if last < noLimit {
 		return nil
 	}

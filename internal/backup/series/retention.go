@@ -42,7 +42,8 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 		}
 		names = append(names, o.Name())
 	}
-	// Delete the expired uploads from newest to oldest, so that an interrupted deletion leaves no gap before the remaining uploads.
+	// Delete the expired backups of the Raft log from newest to oldest. If the deletion is interrupted, the rest then still continues
+	// its full backup without a gap.
 	for _, o := range slices.Backward(s.Logs) {
 		if compare(o, base) < 0 {
 			names = append(names, o.Name())

@@ -52,8 +52,9 @@ const maxClockSkew = time.Minute
 // withoutClocksAhead removes the restore points whose timestamps come from a clock that was ahead. It detects them by a forward jump in
 // time, followed by a backward jump of at most the same size. For example, from 10:00, 15:00, 15:01, 10:02 it removes 15:00 and 15:01.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// Search for forward jumps only among restore points with increasing times; this slice holds their indexes in the result. For
-	// example, in 10:00, 5:00, 10:02, one clock was behind. The step from 5:00 to 10:02 must not count as a jump.
+	// rising holds the indexes in kept of the restore points whose times increase. Only these points are searched for forward jumps.
+	// For example, in 10:00, 5:00, 10:02, the point 5:00 is from a clock that was behind. It is not in rising, so the step to 10:02 is
+	// no jump.
 	var rising []int
 	for _, m := range moments {
 		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
@@ -93,10 +94,10 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier reports whether the clock had already passed the requested time before the restore point "target". This means that the
-// clock was set back between backups.
+// passedEarlier detects that the clock was set back between backups. It reports whether a restore point that precedes target in the log
+// has a timestamp after the requested time.
 //
-// Timestamps later than that of the last restore point are ignored. Otherwise, a clock that was once a year ahead would cause warnings
+// It ignores timestamps later than that of the last restore point. Otherwise, a clock that was once a year ahead would cause warnings
 // for a year.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	end := moments[len(moments)-1].time
@@ -105,11 +106,11 @@ func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	})
 }
 
-// lastPass returns the restore point that was current at the given time. If a clock was set back, several points can match, and the
-// last one wins.
+// lastPass returns the restore point that was current at the given time. If the clock was set back, it can pass that time more than
+// once, and the last pass counts.
 //
-// A point is skipped if its clock was behind and then jumped past the given time. Despite its timestamp, such a point contains later
-// writes.
+// A pass does not count if the clock was behind and only jumped forward over that time. The restore point before such a jump contains
+// writes that are newer than its timestamp.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
@@ -132,8 +133,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	return target, ok
 }
 
-// hasRival reports whether the requested restore time matches another backed-up state besides the target. This can happen after a clock
-// has jumped backward, because the same time then occurs twice.
+// hasRival reports whether the requested restore time is ambiguous: besides target, another state in the backups matches it. This can
+// happen after a clock has jumped backward, because the same time then occurs twice.
 func hasRival(moments []moment, target moment, at time.Time) bool {
 	var jumps, jumpsBeforeTarget int
 	var fitting []int // the number of backward jumps before each moment that fits

@@ -30,7 +30,8 @@ func NewLogoutCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// withOwnToken passes a client and its token to f. It reads the credentials only once, because they can come from a pipe.
+// withOwnToken creates a client, and calls f with the client and the token that the client uses. It reads the credentials only once,
+// because they can come from a pipe.
 func withOwnToken(env *cmdutil.Env, f func(c *client.Client, token string) error) error {
 	cfg, err := env.ClientConfig()
 	if err != nil {

@@ -136,7 +136,8 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 		return fmt.Errorf("generate a secret: %w", err)
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
-		// Build the login code before the token is created, so that an error leaves no unused token in the cluster.
+		// Build the code that the user pastes into 'concord login'. Do this before creating the token, so that an error leaves no
+		// unused token in the cluster.
 		if opts.login {
 			if secret, err = loginCode(ctx, c, secret); err != nil {
 				return err
@@ -162,7 +163,7 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 	})
 }
 
-// loginCode returns the login code that contains an access token.
+// loginCode returns the text that a user pastes into 'concord login'. It encodes the access token and how to reach the cluster.
 func loginCode(ctx context.Context, c *client.Client, token string) (string, error) {
 	id, err := cmdutil.Identity(ctx, c)
 	if err != nil {

@@ -28,7 +28,8 @@ type Machine struct {
 	// Token is the root token found in KeysDir, or "". If the backup contains this token, the cryptographic keys in KeysDir belong to
 	// the backed-up cluster. If the backup lacks it, the restore revokes the root tokens of all other machines.
 	Token string
-	// Pod is true for a restore in a Kubernetes pod. A pod has no root token of its own; it registers the one in its Kubernetes Secret.
+	// Pod is true for a restore in a Kubernetes pod. A pod has no root token of its own. It takes the root token from its Kubernetes
+	// Secret, and registers that token in the cluster.
 	Pod bool
 }
 
@@ -77,9 +78,9 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// The cluster was once restarted from old data, which may have made revoked credentials valid again. s.earlier holds the backups
-	// from before that restart; see [series.Branches]. Only print a warning. A credential that these backups lack may have been
-	// revoked, but it may also just be newer.
+	// s.earlier holds the backups from before the cluster was restarted from old data; see [series.Branches]. That restart may have
+	// revived revoked credentials. They cannot be identified, because a credential that is missing in s.earlier may also have been
+	// created later. So only print a warning.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -105,8 +106,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// Normally, a credential is revoked if a later backup lacks it. Skip this rule with --newest-access. The restored state then
-		// already has the newest credentials, and some may be newer than the backup l.
+		// Normally, the restore revokes each credential that is missing from a later backup, such as l. With --newest-access, this
+		// would be wrong: the restored state has the newest credentials, and l may lack some only because they did not exist yet.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
@@ -147,8 +148,8 @@ func lackingAccess(state *backup.State, later []laterState, now time.Time) (line
 
 // takeNewestAccess replaces the restored credentials and permissions by those in the newest backup.
 //
-// That backup can lack a credential that nobody has revoked. This happens if its cluster was itself restored from data without the
-// credential. Such a credential is kept.
+// Exception: the newest backup may come from a cluster that was restored from older data, and so never had a certain credential. Nobody
+// has revoked that credential, so it is kept.
 func takeNewestAccess(state *backup.State, own backup.Access, later []laterState, report *accessReport) error {
 	if len(later) == 0 {
 		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
@@ -197,7 +198,8 @@ func (s *Selected) continuation(state *backup.State, own backup.Access, newest [
 	return later, known
 }
 
-// laterState describes the newest readable state in a series of backups other than the one being restored.
+// laterState holds the newest readable users, roles and tokens from a series of backups. A restore compares them with the state that it
+// restores, to find credentials that were revoked in the meantime.
 type laterState struct {
 	cluster  kv.ClusterID
 	readable bool // the other fields are set

@@ -103,10 +103,10 @@ type Selected struct {
 	hasKey     bool      // a single backup is read with a key
 	recipients uint32    // the fingerprint of the encryption keys of the newest object in a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// These fields give access to other branches of the backups. A new branch begins whenever a cluster starts from an old copy of its
-	// data; see [series.Branches].
+	// A cluster begins a new set of backups, called a branch, whenever it starts from an old copy of its data; see [series.Branches].
 	//
-	// "earlier" precede the branch being restored. "copies" began later, and come from clones that ran alongside the original cluster.
+	// The field "earlier" reads the branches before the one being restored. The field "copies" reads later branches that were written
+	// by clones while the original cluster was still running.
 	earlier, copies []series.Reader
 	// The field "later" gives access to the backups of the same cluster that are newer than the state being restored.
 	later []series.Reader

@@ -41,7 +41,7 @@ const RangeKeys = 100
 // setupWorkers is the number of concurrent calls that create or remove data.
 const setupWorkers = 64
 
-// Data describes the keys of a benchmark in one store.
+// Data describes what a benchmark works on: the connections to one cluster, the keys and their value.
 type Data struct {
 	// Stores contains connections to the same cluster. The clients are distributed over them.
 	Stores []kv.Store

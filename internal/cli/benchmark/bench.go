@@ -149,7 +149,7 @@ type target struct {
 	clients []*client.Client
 }
 
-// connect opens the connections to a cluster, and checks that the caller may use the prefix.
+// connect opens the benchmark's connections to a cluster, and checks that the user may write keys under --prefix.
 func (o *options) connect(ctx context.Context, cfg client.Config) (_ *target, err error) {
 	t := &target{name: strings.Join(cfg.Endpoints, ","), Data: bench.Data{
 		Prefix: o.prefix + strings.ToLower(rand.Text()[:10]) + "/", Keys: o.keys, Watches: o.watches, Value: make([]byte, o.value),
@@ -228,7 +228,8 @@ func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []benc
 	return bench.JoinErrors(out.print(&env.Printer), err)
 }
 
-// measure runs the operations and deletes their keys. If only the deletion fails, it returns a report and an error.
+// measure benchmarks the given operations, and then deletes the keys that the benchmark has written. If only this cleanup fails,
+// measure returns both the report and the error.
 func measure(ctx context.Context, env *cmdutil.Env, opts *options, operations []bench.Operation) (_ *report, err error) {
 	configs, err := opts.configs(env)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// HintFor returns the next step after an error, or "" if none is known.
+// HintFor returns advice that tells the user what to do about err, or "" if there is none.
 func HintFor(err error) string {
 	if hinted, ok := errors.AsType[*hintedError](err); ok {
 		// Put the hint about the quota first, because repeating the command cannot succeed while the quota is exceeded.

@@ -104,7 +104,7 @@ var hints = []hint{
 	{is: kv.ErrUnsupported, code: kv.Unsupported, text: "If an old member is the cause, 'concord cluster status' lists the versions."},
 	{is: ErrConflict, text: "'concord get KEY -o json' prints the current value and its mod_revision."},
 
-	// Errors from starting a member, and errors of profiles.
+	// Hints for a member that cannot start, and for a missing or invalid client profile.
 	{is: secret.ErrTooShort, text: "'concord secret' generates a good one."},
 	{is: member.ErrNoSecret, text: "Create a secret with 'concord secret'."},
 	{is: member.ErrNoPeers, code: kv.DataLoss, text: "Run 'concord backup restore FILE --data-dir NEW-DIRECTORY', " +

@@ -65,7 +65,8 @@ func logLevel(ctx context.Context, env *cmdutil.Env, to *slog.Level) (wire.LogLe
 	return wire.FromLogLevel(level), err
 }
 
-// allLogLevels sends the request to every endpoint, even if some fail, and prints the log levels.
+// allLogLevels prints the log level of every endpoint. If the given level is not nil, it first sets each endpoint to that level. It
+// continues with the other endpoints if one fails.
 func allLogLevels(ctx context.Context, env *cmdutil.Env, to *slog.Level) error {
 	levels, errs := []endpointLogLevel{}, []error(nil)
 	for endpoint := range strings.SplitSeq(env.Endpoints, ",") {

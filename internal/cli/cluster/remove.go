@@ -54,7 +54,7 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 		return err
 	}
 	defer c.Close()
-	// Request the members and the identity before the removal, because the member to remove can be the client's only endpoint.
+	// Fetch the member list and the [wire.Identity] now. After the removal, the client may have no endpoint left to ask.
 	members, err := c.ClusterMembers(ctx)
 	if err != nil && kv.CodeOf(err) != kv.Unavailable { // without a quorum, the removal below fails with its own explanation
 		return err

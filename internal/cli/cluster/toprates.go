@@ -36,7 +36,7 @@ type topMember struct {
 	WriteRate    float64 `json:"writes_per_s"`
 	ReadRate     float64 `json:"reads_per_s"`
 	FailRate     float64 `json:"failed_per_s"`
-	// Latencies of the requests and log writes in the interval.
+	// Write, Read and Log are the latencies of write requests, read requests and Raft log writes during the measured interval.
 	Write topTimes `json:"write"`
 	Read  topTimes `json:"read"`
 	Log   topTimes `json:"log_write"`

@@ -83,10 +83,9 @@ func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *flagvalue.NonNegative) 
 	flags.Var(&env.at, "at", "read the state at this time: "+TimeFormats)
 }
 
-// WithState is like WithClient, for commands that can read past values. It converts the time in --at, if set, to a revision, and stores
-// the result in *rev.
+// WithState is like WithClient, for commands that can read past values. If --at is set, it stores the revision of that time in *rev.
 //
-// Reads in f skip keys whose past values are missing from the history. WithState reports this as an error after f has returned.
+// If the history lacks the past value of a key, reads in f omit that key. WithState then returns an error after f has finished.
 func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
 	if !env.at.IsZero() && *rev != 0 {
 		return clierr.Usagef("--rev and --at cannot be combined")
@@ -127,7 +126,8 @@ type State struct {
 
 // Children is like [client.Client.Children].
 func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
-	// Read a past revision through s, not through s.client. This lets s record which values are missing from the history.
+	// A past revision may be compacted, so read it through s instead of s.client. s falls back to the cluster's history, and records
+	// which values are missing there.
 	if r.Revision != 0 {
 		return kv.Children(ctx, s, r)
 	}
@@ -155,7 +155,7 @@ func PrintGaps(stderr io.Writer, gaps []kv.HistoryGap) {
 	}
 }
 
-// PrintUnknown prints the keys whose old state is unknown.
+// PrintUnknown prints the keys whose value at a past revision could not be determined, each with the reason.
 func PrintUnknown(stderr io.Writer, keys []kv.UnknownKey) {
 	for _, k := range keys {
 		fmt.Fprintf(stderr, "unknown: %s, because %s\n", output.Printable(k.Key), history.Reason(k.Reason.String()).Explain())

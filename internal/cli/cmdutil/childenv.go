@@ -30,8 +30,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
-	// The child process would use a saved profile if no environment variable configured its connection. So if this command was
-	// configured only by flags, always pass the endpoints on, even the default ones.
+	// Without connection variables in its environment, the child process would fall back to a saved profile. To prevent this when only
+	// flags have configured the connection, export the endpoints even if they are the default ones.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
 	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)
@@ -45,7 +45,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 			set(f.env, absolute(*f.to))
 		}
 	}
-	// Clear the credential variables that have a higher priority. Otherwise they would override the credentials from the flags.
+	// Pass the credentials from the flags to the child process as environment variables. Clear the other credential variables that
+	// would take precedence over them.
 	switch c := env.credentials; {
 	case c.tokenFile != "":
 		set(envvar.Token, "")
@@ -64,7 +65,7 @@ func (env *Env) ConnectionVariables() (variables []string) {
 // as defrag act on every address there.
 var membersVariable = envvar.LockMembers
 
-// learnWait is the longest time that a command waits for the list of members before it starts a child process.
+// learnWait limits how long a command waits to discover the members' addresses, which it passes to a child process.
 const learnWait = 300 * time.Millisecond
 
 // MembersVariable returns an environment variable for a child process, as NAME=VALUE. The value contains the member addresses that the

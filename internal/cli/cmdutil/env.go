@@ -91,7 +91,7 @@ func (env *Env) Connect() (*client.Client, error) {
 // ApplyTLSFlags configures TLS in cfg from the flags and variables, without a profile.
 func (env *Env) ApplyTLSFlags(cfg *client.Config) error { return env.clientTLS.apply(cfg) }
 
-// ClientConfig returns the configuration of the client of [Env.Connect].
+// ClientConfig returns the configuration with which [Env.Connect] creates its client.
 func (env *Env) ClientConfig() (cfg client.Config, err error) {
 	p, err := env.Profile()
 	if err != nil {

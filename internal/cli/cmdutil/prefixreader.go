@@ -12,7 +12,7 @@ import (
 // prefix selects them.
 type PrefixReader struct {
 	Prefix []byte
-	// Revision is the revision of the keys. If it is 0, the first page sets it.
+	// Revision is the store revision at which the keys are read. If it is 0, the first read sets it to the current revision.
 	Revision kv.Revision
 	Level    kv.ReadLevel
 	KeysOnly bool

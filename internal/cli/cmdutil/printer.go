@@ -59,8 +59,8 @@ func (env *Env) PrintNames(
 	})
 }
 
-// The output formats of commands that print a single result, and of commands that print
-// a list.
+// ResultFormats lists the output formats for commands that print a single result. TableFormats lists those for commands that print a
+// list.
 var (
 	ResultFormats = []string{"value", "json"}
 	TableFormats  = []string{"table", "json", "jsonl", "value"}

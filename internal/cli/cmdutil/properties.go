@@ -29,7 +29,8 @@ var (
 	AnyMember = Property{key: "any-member"}
 	// RunsMembers marks a command that runs cluster members in its own process. The Go runtime of that process is tuned for members.
 	RunsMembers = Property{key: "runs-members"}
-	// MayRunMember marks a command that sets up a member, and with some arguments also runs that member in its own process.
+	// MayRunMember marks a setup command, such as 'concord join', whose process can go on to run the new member. Whether it does
+	// depends on the arguments.
 	MayRunMember = Property{key: "may-run-member"}
 	// Temporary marks a CLI command that runs temporary cluster members; see [RunsMembers]. Such a command deletes the members' data
 	// when its terminal is closed.
@@ -76,7 +77,7 @@ func Has(cmd *cobra.Command, p Property) bool {
 // that property is ["config"].
 func (p Property) flagsIn(cmd *cobra.Command) []string { return strings.Fields(cmd.Annotations[p.key]) }
 
-// IsLongRunning reports whether cmd, which can be nil, runs until it is interrupted.
+// IsLongRunning reports whether the command keeps running until the user interrupts it. cmd can be nil.
 func IsLongRunning(cmd *cobra.Command) bool {
 	isOn := func(flag string) bool { return cmd.Flag(flag).Value.String() == "true" }
 	if Has(cmd, LongRunning) {
@@ -85,7 +86,8 @@ func IsLongRunning(cmd *cobra.Command) bool {
 	return cmd != nil && slices.ContainsFunc(LongRunningWith().flagsIn(cmd), isOn)
 }
 
-// ApplyProperties adapts the flags of cmd and its subcommands to their properties.
+// ApplyProperties sets up the flags of cmd and of all its subcommands, according to each [Property] that a command is marked with. For
+// example, a command marked with [Writes] gets the flag --message.
 func ApplyProperties(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		ApplyProperties(sub)

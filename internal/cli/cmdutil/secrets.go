@@ -38,7 +38,7 @@ func (p *Printer) LoadSecretKeys(ctx context.Context, c *client.Client) {
 	}
 }
 
-// Hides reports whether the description of a change must omit the values of a key.
+// Hides reports whether to leave out the values of key when a change is printed, for example because the key holds a secret.
 func (p *Printer) Hides(key []byte) bool {
 	v := &p.values
 	return v.hideAll || !v.showAll && (v.isSecret == nil || v.isSecret(key))

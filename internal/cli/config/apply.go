@@ -269,13 +269,14 @@ type jsonChange struct {
 	OldBase64 string  `json:"old_base64,omitempty"`
 	New       *string `json:"new,omitempty"`
 	NewBase64 string  `json:"new_base64,omitempty"`
-	// Temporary is true if the key had a lease or a TTL before the change. The change makes the key permanent.
+	// Temporary is true if the existing key has a lease or a TTL. Applying the configuration makes such a key permanent.
 	Temporary bool `json:"temporary,omitempty"`
 	// Hidden is true if the values are omitted.
 	Hidden bool `json:"hidden,omitempty"`
 }
 
-// printChanges prints the differences. revision is 0 if nothing was written.
+// printChanges prints the keys that the plan p creates, updates or deletes. revision is the revision at which the plan was written, or
+// 0 if nothing was written.
 func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision) error {
 	if printer.Format != "json" {
 		for _, c := range p.Changes {

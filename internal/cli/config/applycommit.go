@@ -60,11 +60,10 @@ func isTooLarge(err error) bool {
 	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
 }
 
-// commitChecked writes the changes of 'concord apply' after they have passed schema validation. If another client has changed the
-// validated keys meanwhile, it validates again and retries.
+// commitChecked writes the schema-validated changes of 'concord apply'. The write is conditional: if another client has changed the
+// validated keys, commitChecked validates again and retries.
 //
-// It gives up this protection if the keys keep changing, or are too many for one transaction. It then writes the changes anyway, and
-// prints a note.
+// If these keys keep changing, or are too many for one transaction, it writes without that condition and prints a note.
 func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (revision kv.Revision, err error) {

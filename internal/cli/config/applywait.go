@@ -62,8 +62,8 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 // startRollout finds the applications that must accept the new configuration. Call it before writing that configuration. It returns nil
 // without --wait.
 //
-// With --undo-if, the current configuration is the fallback. So startRollout first waits for the selected applications to accept or
-// reject this fallback.
+// With --undo-if, it first waits until the applications that this flag selects have accepted or rejected the current configuration,
+// because an undo would return to it.
 func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
 	if o.wait == 0 {
 		return nil, nil
@@ -138,8 +138,8 @@ type verdicts struct {
 	untested []string
 }
 
-// addRunning records how a running application treats each of the given keys: it uses the value, or overrides it. An application that
-// uses at least one value counts as having accepted the change.
+// addRunning records how a running application has reacted to a configuration change of the given keys. For each key that it reads, the
+// application either uses the value or overrides it. If it uses at least one value, it counts as having accepted the change.
 func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revision) {
 	overridden := report.Overridden(&reader.ConfigReader)
 	usesAny := false
@@ -178,8 +178,8 @@ func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	return v
 }
 
-// overrideNotes returns a note for each application that overrides some keys in p with values from a later --prefix. Keys that p leaves
-// unchanged count too.
+// overrideNotes returns a note for each application that will not use some values of the plan p. This happens if the application reads
+// several prefixes, and a later --prefix overrides these values. All keys of the plan are checked, even unchanged ones.
 func (r *rollout) overrideNotes(p *apply.Plan, written kv.Revision) (notes []string) {
 	changed, unchanged := p.Versions(written)
 	isForeign := func(key string) bool { return changed[key] == 0 && unchanged[key] == 0 }

@@ -39,7 +39,7 @@ func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*la
 }
 
 // checkSeparate returns an error if a command's output could overwrite or delete the cache file at path. The parameter "written" is the
-// output file or directory of this command. The output directories of 'concord run --files' are rejected too.
+// output file or directory of this command. The cache must also be outside every directory that 'concord run --files' manages.
 func checkSeparate(path, written string) error {
 	cache, _, err := atomicfile.Output{Path: path}.Target()
 	if err != nil {

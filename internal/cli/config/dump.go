@@ -114,7 +114,7 @@ func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader
 	}
 }
 
-// dumpEntries writes the settings to the directory dir, or to standard output if dir is empty.
+// dumpEntries reads configuration keys from r. It writes them to the directory dir, or to standard output if dir is empty.
 func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.PrefixReader, dir string, typed bool) error {
 	var entries []configfile.Entry
 	var omitted []string

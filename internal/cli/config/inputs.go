@@ -55,8 +55,10 @@ func (in *inputs) selectors() (all []configfile.Selector) {
 	return all
 }
 
-// read returns the merged content of all inputs. It fails if all of them are empty. A single empty input is an error too if it is a
-// pipe, or if --prune is set. The command that produced such an input may have failed.
+// read merges all configuration inputs. It fails if all of them are empty.
+//
+// An input can be empty because the command that generates it has failed. So even one empty input is an error if it is a pipe, or if
+// --prune is set.
 func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error) {
 	if err := in.check(); err != nil {
 		return nil, err

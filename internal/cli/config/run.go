@@ -188,7 +188,7 @@ type runner struct {
 	keys  *keymirror.Tracker
 	dir   keyfiles.Files
 	cache *lastgood.Cache // nil without --cache
-	// noted contains the keys for which a note about their escaped file name was already printed.
+	// noted contains the keys whose file names needed escaping, and about which the user has already been told.
 	noted   map[string]bool
 	program []string
 	reload  os.Signal      // the value of --signal

@@ -79,8 +79,9 @@ func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}
 		defer os.RemoveAll(private)
-		// The files go into a subdirectory with a secret random name. The --check command must reach them, and may run as another user
-		// (see --owner and --mode). Mode 0711 allows this, but keeps other users from listing the secret name.
+		// The --check command may run as another user (see --owner and --mode), so other users must be able to pass through this
+		// directory. Mode 0711 allows that, but forbids listing. The files stay hidden, because they go into a subdirectory with a
+		// random name.
 		if err := os.Chmod(private, 0o711); err != nil {
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}

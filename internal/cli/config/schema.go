@@ -67,7 +67,8 @@ func newSchemaSetCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// loadSchemaFile compiles s with the document in a file.
+// loadSchemaFile reads a schema document from the file at path, and compiles it. s supplies the schema's other fields, such as its key
+// prefix.
 func loadSchemaFile(std cmdutil.Streams, path string, s kv.Schema) (_ *compiledSchema, err error) {
 	if !strings.HasSuffix(s.Prefix, "/") {
 		return nil, clierr.Usagef("the prefix of a schema must end with a slash, as in app/")

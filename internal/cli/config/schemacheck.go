@@ -20,8 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// compiledSchema is a schema with its parsed rules. It validates all keys of a prefix as one document. Each value keeps the type from
-// its input file, such as string or number.
+// compiledSchema is a schema with its parsed rules. It validates all keys of a prefix together, as one document. A value is validated
+// with the type, such as string or number, that it has in the user's configuration file.
 type compiledSchema struct {
 	kv.Schema
 	rules *keyschema.Schema

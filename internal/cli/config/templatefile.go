@@ -63,7 +63,8 @@ func (r *renderer) awaitTurn(ctx context.Context) (end func()) {
 	return r.reserved.AwaitTurn(ctx)
 }
 
-// install checks and writes the output of the template if it differs from the file.
+// install replaces the output file with the rendered template, if the two differ. The new content must first pass the user's --check
+// command, if there is one.
 func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revision) error {
 	marker, err := r.reloadMarker()
 	if err := cmp.Or(err, r.claim()); err != nil {
@@ -127,7 +128,7 @@ func (r *renderer) reloadAndSave(ctx context.Context) error {
 	return nil
 }
 
-// reloadIfPending runs --reload unless it has succeeded since the last replacement of the file.
+// reloadIfPending runs the command given with --reload if the output file was replaced, and the command has not succeeded since.
 func (r *renderer) reloadIfPending(ctx context.Context) error {
 	marker, err := r.reloadMarker()
 	if err == nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// variableName returns a key in upper case, with _ instead of all characters that are neither letters nor digits.
+// variableName converts a key to the name of an environment variable, for example "db/port" to "DB_PORT". Only ASCII letters and digits
+// are kept; every other character becomes _.
 func variableName(key string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

@@ -148,7 +148,8 @@ func NewMemberLogger(format HandlerFunc, opts *slog.HandlerOptions, outputs ...i
 	return slog.New(format(io.MultiWriter(outputs...), opts))
 }
 
-// NewLogger returns a logger for standard error, with the values of --log-level and --log-format.
+// NewLogger returns a logger that writes to standard error. The parameter level is the value of --log-level, and name is the value of
+// --log-format.
 func NewLogger(std cmdutil.Streams, level, name string) (*slog.Logger, *slog.LevelVar, error) {
 	l := new(slog.LevelVar)
 	if err := l.UnmarshalText([]byte(level)); err != nil {

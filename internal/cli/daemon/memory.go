@@ -40,8 +40,8 @@ func TuneRuntime() {
 }
 
 const (
-	// heapLimitInterval is the normal time between two updates of Go's heap limit. If little memory is free, the time shrinks, down to
-	// minHeapLimitInterval. The calculation assumes that the stored data grows by at most maxStateGrowth bytes per second.
+	// heapLimitInterval is the normal time between two updates of Go's heap limit. If the stored data could use up the remaining memory
+	// sooner, the time shrinks, down to minHeapLimitInterval. The data is assumed to grow by at most maxStateGrowth bytes per second.
 	heapLimitInterval    = time.Second
 	minHeapLimitInterval = 10 * time.Millisecond
 	maxStateGrowth       = 1 << 30
@@ -80,8 +80,8 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	}
 }
 
-// limitHeapForStart limits the Go heap during the start of a member, until the returned function is called. The size of the stored data is
-// unknown while the member reads its snapshot and its log. limitHeapForStart therefore assumes that the data uses most of the memory limit.
+// limitHeapForStart limits the Go heap while a member starts, to leave memory for the stored data. The size of that data is unknown
+// until the member has read its snapshot and log, so it is assumed to be 5/6 of limit. Call end when the start is complete.
 func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var adjusting sync.WaitGroup
@@ -92,8 +92,8 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	}
 }
 
-// nextHeapLimit returns the time until the next update of the Go heap limit. The less memory is left, the shorter is this time. The
-// argument is in bytes: margin = 1.25 * the member's memory limit - its current memory use.
+// nextHeapLimit returns how long to wait before the Go heap limit is updated again. A smaller margin gives a shorter wait. margin is
+// the number of bytes by which the memory use can grow until it reaches 125% of the member's memory limit.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }
@@ -110,11 +110,11 @@ func runtimeBytes() int64 {
 // costly, because each collection shrinks the stacks of idle goroutines, which must then grow again.
 const minGarbage = 30 << 20
 
-// gcPercentFor returns the lowest GOGC value that keeps garbage collection cheap. A large heap to scan needs a higher value, but one
-// collection per second is acceptable.
+// gcPercentFor returns the lowest GOGC value that keeps garbage collection cheap. The value rises with the scan work and the allocation
+// rate. One collection per second is acceptable.
 //
-// All arguments are in bytes. "scanned" is the part of inUse that the collector must scan, which excludes large response buffers.
-// "allocated" is the amount allocated in the last second.
+// The arguments are in bytes. inUse is the heap in use. scanned is the part that the collector must scan, without large response
+// buffers. allocated is the amount allocated in the last second.
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {

@@ -16,7 +16,8 @@ func ignoreOutputSignals() {}
 // blocked.
 func crashSafeStderr() io.Writer { return os.Stderr }
 
-// ReuseSocket returns an error if port or address is true, because this system does not support these socket options.
+// ReuseSocket returns an error if --socket-reuse-port (port) or --socket-reuse-address (address) is set. This operating system supports
+// neither.
 func ReuseSocket(_ uintptr, port, address bool) error {
 	if port || address {
 		return errors.New("--socket-reuse-port and --socket-reuse-address are not supported on this system")

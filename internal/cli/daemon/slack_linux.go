@@ -16,11 +16,11 @@ const (
 	memberSlack  = time.Millisecond
 )
 
-// IncreaseTimerSlack sets the timer slack of all threads, unless the operator has chosen one. It ignores errors, because the slack
-// only saves CPU time. It can execute the program again, so call it only before a command has begun.
+// IncreaseTimerSlack lets Linux delay thread wake-ups longer, unless the operator has set a slack. This only saves CPU time, so errors
+// are ignored. It may re-exec the program: call it before a command begins.
 //
-// The monitor thread of the Go runtime wakes up every 20 µs during each fsync. With the default slack, it causes about half of all
-// context switches of a member with few callers.
+// With the default slack, Go's monitor thread causes about half of the context switches of a member with few callers, because it wakes
+// every 20 µs during an fsync.
 func IncreaseTimerSlack() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -33,8 +33,9 @@ func IncreaseTimerSlack() {
 	}
 }
 
-// executeAgainWithSlack replaces the process with the same program, whose threads all inherit the slack. A build with cgo has no
-// other way to change the threads that Go has started before main. The function returns only after a failure.
+// executeAgainWithSlack sets the Linux timer slack (how late timers may fire), and executes the program again so that all threads
+// inherit the setting. With cgo, there is no other way to set it for the threads that Go starts before main. The function returns only
+// after a failure.
 func executeAgainWithSlack() {
 	program, err := programPath()
 	if err != nil {
@@ -47,7 +48,7 @@ func executeAgainWithSlack() {
 	_ = unix.Exec(program, os.Args, os.Environ())
 }
 
-// threadSlack returns the timer slack of the calling thread, or 0 if it is unknown.
+// threadSlack returns how long Linux may delay the timers of the calling thread (the "timer slack"), or 0 if this is unknown.
 func threadSlack() time.Duration {
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil {

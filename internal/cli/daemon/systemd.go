@@ -72,7 +72,7 @@ func (m runningMember) Live(ctx context.Context) error {
 }
 
 const (
-	// startExtension extends systemd's start timeout while the member is not ready.
+	// startExtension is the extra start time that a member repeatedly requests from systemd until the member is ready.
 	startExtension = time.Minute
 	// reportInterval is the time between two reports to systemd once the member is ready.
 	reportInterval = 10 * time.Second

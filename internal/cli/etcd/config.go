@@ -30,7 +30,7 @@ import (
 const (
 	// etcdQuota is etcd's default quota in bytes.
 	etcdQuota = 2 << 30
-	// etcdKeyBytes is the maximum size of a key in Concord. etcd limits only the size of the
+	// etcdKeyBytes is the maximum size of a key with 'concord etcd'. The real etcd has no such limit; it limits only the size of the
 	// request.
 	etcdKeyBytes = 64 << 10
 	// etcdDepth is the maximum nesting of transactions.
@@ -76,7 +76,7 @@ func (v etcdValues) slowRequest() time.Duration {
 	return max(cmp.Or(v.duration("warning-unary-request-duration"), unset), 1) // a negative value logs all requests
 }
 
-// perMillion is the maximum of --distributed-tracing-sampling-rate.
+// perMillion is the maximum of --distributed-tracing-sampling-rate. That flag says how many out of one million spans are sampled.
 const perMillion = 1_000_000
 
 func (v etcdValues) tracing() tracing.Config {

@@ -85,7 +85,7 @@ func (v etcdValues) logReady(node *concord.Node, log *slog.Logger) daemon.Task {
 	}
 }
 
-// memberOptions is like nodeOptions, but includes TLS between members.
+// memberOptions returns the options for concord.Open: those from nodeOptions, plus the option for TLS between members, if configured.
 func (v etcdValues) memberOptions(log *slog.Logger, started bool) ([]concord.Option, error) {
 	opts, err := v.nodeOptions(log, started)
 	if err != nil {

@@ -26,7 +26,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// followInterval is the pause between two queries for new records.
+// followInterval is how long a command that follows the change history waits before it polls for new records again.
 const followInterval = 500 * time.Millisecond
 
 type followOptions struct {

@@ -58,7 +58,7 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 
 const routineText = "routine traffic of locks, queues, services, TTL renewals and " + kv.ReservedPrefix
 
-// shownKeys is the number of keys per revision in the text output, without --rev.
+// shownKeys is the maximum number of keys that the text output lists for one revision. With --rev, all keys are listed.
 const shownKeys = 20
 
 // recordList contains the flags that select which records of the cluster's change history a command lists.
@@ -214,16 +214,16 @@ func printOmissions(stderr io.Writer, all *kv.HistoryPage, more bool) {
 	}
 }
 
-// printReserved says how many keys below the reserved prefix a result omits.
+// printReserved tells the user how many keys were left out of the output because they start with [kv.ReservedPrefix].
 func printReserved(stderr io.Writer, hidden int) {
 	if hidden > 0 {
 		fmt.Fprintf(stderr, "note: omitted %s below %s; --prefix %[2]s selects such keys\n", output.Count(hidden, "key"), kv.ReservedPrefix)
 	}
 }
 
-// noMatchError returns the error for a history query that found nothing. The error is [kv.ErrHistoryGap] if records are missing that
-// could have matched, and otherwise NotFound. A query without a revision or time filter ignores permanently deleted records, such as
-// expired ones.
+// noMatchError returns the error for a history query that found nothing. It is [kv.ErrHistoryGap] if a missing record could have
+// matched, and otherwise NotFound. Permanently deleted records, such as expired ones, count as missing only if the query asks for
+// specific revisions or times.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")

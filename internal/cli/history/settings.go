@@ -99,7 +99,7 @@ func NewSettingsCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// change returns the change that the flags request, or nil.
+// change returns the change of the history settings that the flags request, or nil if they request none.
 func (o *settingsOptions) change(flags *pflag.FlagSet) (*kv.HistoryChange, error) {
 	c := &kv.HistoryChange{AddExclude: o.exclude, RemoveExclude: o.include}
 	switch {

@@ -40,7 +40,8 @@ the command changes nothing, unless --partial is set. An undo is an ordinary cha
 command prints how to revert it.
 See 'concord manual guides/history'.`
 
-// shownChanges is the number of changes and of skipped keys that an undo prints without --dry-run.
+// shownChanges limits the output of 'concord undo' to this many changes and this many skipped keys. The limit does not apply with
+// --dry-run.
 const shownChanges = 100
 
 type undoOptions struct {

@@ -71,7 +71,8 @@ func (t *usageTable) of(key []byte) *usage {
 }
 
 const (
-	// Approximate memory overhead in bytes per key and per version; see internal/state/mvcc.
+	// keyOverhead and versionOverhead estimate the store's memory overhead in bytes, for each key and for each stored version of its
+	// value; see internal/state/mvcc.
 	keyOverhead, versionOverhead = 40, 40
 	// historyProgress is the interval between progress notifications while a watch reads the
 	// history.

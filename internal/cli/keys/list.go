@@ -101,7 +101,8 @@ func ResolveLevelFlag(args []string) []string {
 	return args
 }
 
-// listRange lists the keys in the range r, which has this prefix. Reserved keys are hidden.
+// listRange prints the keys in r, which all start with prefix. It hides the keys under [kv.ReservedPrefix], unless prefix itself starts
+// with kv.ReservedPrefix.
 func listRange(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte) error {
 	reserved := []byte(kv.ReservedPrefix)
 	if !bytes.HasPrefix(reserved, prefix) || len(prefix) == len(reserved) {

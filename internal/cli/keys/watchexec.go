@@ -71,8 +71,8 @@ func runForEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 	return nil
 }
 
-// eventEnv returns the environment variables that describe an event. It sets all of them, so that the
-// command never receives values from the environment of 'concord watch'.
+// eventEnv returns the environment variables that describe an event to the user's command. It includes empty variables too, so that the
+// command cannot inherit unrelated values for them from 'concord watch'.
 func eventEnv(rev kv.Revision, ev *kv.Event) []string {
 	var prev []byte
 	if ev.Prev != nil {

@@ -90,8 +90,8 @@ func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess
 	return childprocess.Run(h.lock.Context(), cmd, o)
 }
 
-// awaitLoss lets the caller detect reliably that the lock was lost. If this process was suspended, the lease can expire before the
-// lock's context is canceled. So after the lease's deadline, awaitLoss waits up to a second for that cancellation.
+// awaitLoss waits up to a second for the lock's context to be canceled, but only if the lease's deadline has passed. Call it before
+// checking whether the lock was lost. After this process was suspended, the context can still be active although the lease has expired.
 func (h *holder) awaitLoss() {
 	if time.Now().After(h.lock.Lease().Deadline()) {
 		select {
@@ -101,8 +101,8 @@ func (h *holder) awaitLoss() {
 	}
 }
 
-// killTime returns when to kill the user's program if the lease cannot be renewed. The program must be gone before the store can
-// release the lock, at [coord.Lease.Expires]. So it is killed after 3/4 of the time from [coord.Lease.Deadline] to that moment.
+// killTime returns when to kill the user's program if the lease cannot be renewed. The result lies 3/4 of the way from
+// [coord.Lease.Deadline] to [coord.Lease.Expires]. The program must be gone by Expires, because the store can then release the lock.
 func (h *holder) killTime() time.Time {
 	deadline, expires := h.lock.Lease().Deadline(), h.lock.Lease().Expires()
 	return deadline.Add(expires.Sub(deadline) * 3 / 4)

@@ -218,7 +218,7 @@ func acquireLock(
 
 var errHeldByParent = fmt.Errorf("%w, which has started this command and waits for its end", coord.ErrHeld)
 
-// explainDelay is the time after which a command that waits for its lock says why.
+// explainDelay is how long a command waits silently for a lock. After that, it tells the user why it is waiting.
 const explainDelay = time.Second
 
 // explainWait prints the holder of a lock for which the command waits. It returns errHeldByParent if a parent process of this command holds

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// schedule decides whether 'concord lock --once-per' runs its program.
+// schedule decides whether the user's command is due. 'concord lock --once-per' runs that command at most once per period.
 type schedule struct {
 	// key is the store key that records when the user's command last ran. It must not start with the lock's name and a slash. Clients
 	// of etcd would treat such a key as a holder of the lock.
@@ -53,8 +53,8 @@ func (s schedule) earliest(last lastRun) time.Time {
 	return last.Period.Add(s.period - min(s.period/10, maxEarly))
 }
 
-// next returns the record to store when the user's command starts now. If the command starts slightly early, the next --once-per
-// interval is still counted from the scheduled time. Otherwise, the schedule would drift earlier with each run.
+// next returns the [lastRun] to store if the user's command starts now. If the command starts slightly early, the next --once-per
+// interval still begins at the scheduled time. Otherwise, the schedule would drift earlier with each run.
 func (s schedule) next(last lastRun, now time.Time) lastRun {
 	run := lastRun{Started: now, Period: now}
 	if due := last.Period.Add(s.period); due.After(now) {
@@ -78,8 +78,8 @@ func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due boo
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is how long the user's command may take to start under 'lock --once-per'. The lock holder stores "has run" before the
-// start, and takes this back if the start fails. Other clients therefore trust "has run" only after startTime.
+// startTime is how long the user's command may take to start under 'lock --once-per'. The lock holder records the run before it starts
+// the command, and undoes the record if the start fails. Other clients therefore trust the record only after startTime.
 const startTime = time.Second
 
 // mayBeDue reports whether it is time to run the scheduled command again. The caller need not hold the lock.
@@ -100,8 +100,8 @@ func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, d
 	return s.isDue(ctx, store)
 }
 
-// store records the latest run of a command with --once-per. The record expires at the end of the interval. Without the expiry, a
-// machine whose clock is far ahead could block later runs for a long time.
+// store records the latest run of a command with --once-per. The record expires when the current --once-per interval ends. Otherwise a
+// machine with a wrong clock could record a time far in the future, and block all runs until then.
 func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
 	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
 		_, err = kv.Delete(ctx, fenced, s.key)
@@ -139,8 +139,8 @@ func (s schedule) acquireWhileDue(
 	return last, due, err
 }
 
-// runIfDue runs the user's program, unless it has already run in the current period of --once-per. The callback must acquire the lock
-// and store it in h.lock.
+// runIfDue implements the flag --once-per: it runs the user's program, unless the program has already run in the current period. The
+// function "acquire" must take the lock and store it in h.lock.
 func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquire func(context.Context) error, program []string) error {
 	last, due, err := plan.mayBeDue(ctx, s) // does not wait for the machine that runs the program
 	if due || retry.Temporary(err) {

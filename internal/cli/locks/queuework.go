@@ -72,8 +72,8 @@ type worker struct {
 	endWork context.CancelFunc
 	lastJob atomic.Pointer[coord.Job]
 	emptied atomic.Bool // --until-empty has stopped the worker
-	// These fields describe the child process that was running when the worker was stopped. status is its exit status. startErr is set
-	// if it could not start.
+	// These fields hold the outcome of the job that was in progress when the worker was stopped. status is the exit status of the job's
+	// child process. startErr is set instead if that process could not start.
 	status   childprocess.Status
 	startErr error
 }

@@ -51,8 +51,8 @@ func undoAddrs(undo func() error, cause error) error {
 	return fmt.Errorf("the new addresses were not saved: %w", cause)
 }
 
-// checkChangedAddrs checks that the member can listen on the new --client-addr and --peer-addr. If the member is a systemd service, it
-// may still be listening on its old ports. So if a port is unchanged, the check uses any free port on the new host.
+// checkChangedAddrs checks that the member can listen on the new --client-addr and --peer-addr. A member that runs as a systemd service
+// may still occupy its old ports. If such a member keeps a port, only the host part of the address is tested.
 func (m *machine) checkChangedAddrs(saved map[string]string) error {
 	for flag, standard := range map[string]string{"client-addr": defaultClientAddr, "peer-addr": settings.DefaultPeerAddr} {
 		if !m.flags.Changed(flag) {

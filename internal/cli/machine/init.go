@@ -162,8 +162,8 @@ func (o *initOptions) check(dir string) error {
 	return nil
 }
 
-// certificateHosts returns the host names in the certificate of the members. localhost is included
-// for health checks and for an operator on the host of a member.
+// certificateHosts returns the host names for which the members' TLS certificate is valid. It always includes localhost, so that health
+// checks and operators can connect on a member's own machine.
 func (o *initOptions) certificateHosts() []string {
 	all := slices.Clone(o.hosts)
 	for _, own := range []string{"localhost", "127.0.0.1"} {

@@ -24,7 +24,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// recommendedMembers is the smallest number of members that survives a failure.
+// recommendedMembers is the size of the smallest cluster that keeps working when one member fails.
 const recommendedMembers = 3
 
 // maxClusterName is the maximum length of the name of a new cluster, in bytes.
@@ -171,8 +171,9 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// Create the token as "machine-NAME", or as "machine-NAME-ID" if a restored backup already uses the first name. Both calls use the
-	// same token ID, so at most one token is created. If the ID exists, CreateToken only records which machine owns the token.
+	// Try two names for the machine's token: "machine-NAME", then "machine-NAME-ID", because a restored backup may already use the
+	// first. This cannot create two tokens, because both attempts use the same token ID. For an existing ID, CreateToken only records
+	// which machine owns the token.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {

@@ -145,8 +145,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		}
 		return ctx.Err()
 	}
-	// Update only the setting "join", so that the operator's edits to other settings survive. Three saved settings are copied
-	// unchanged, because checkFlags needs them when an interrupted 'concord join' is repeated.
+	// Update only the setting "join", so that the operator's edits to other settings survive. Also carry over the saved values of
+	// "cluster", "name" and "data-dir", because checkFlags needs them when an interrupted 'concord join' is repeated.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {

@@ -27,7 +27,7 @@ const (
 	zoneUsage         = "failure domain of this member, such as a data center; the autopilot spreads the voters over the zones"
 )
 
-// machine is the machine that 'concord init --start' or 'concord join' makes a member.
+// machine is the local computer, which 'concord init --start' or 'concord join' sets up as a cluster member.
 type machine struct {
 	setup.Layout
 	std cmdutil.Streams

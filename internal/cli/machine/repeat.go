@@ -43,8 +43,9 @@ func (m *machine) copyAdvice(state *setup.State) string {
 		dataDir, m.SettingsFile(), m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster))
 }
 
-// checkNoCopy returns an error if this machine is a clone of another member's machine. Pass the error with which the cluster has
-// rejected the join request. The machine is a clone if its member name is in use, although no member runs here.
+// checkNoCopy returns an error if this machine is a clone of a member's machine. refusal is the error with which the cluster has
+// rejected this machine's join request. If it says that the member already exists, but no member runs here, the original must be
+// running elsewhere.
 func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	name := m.savedSettings(state)["name"]
 	if !errors.Is(refusal, kv.ErrMemberExists) || backup.InUse(m.DataDir(m.savedDataDir(state), state.Cluster, name)) {
@@ -77,7 +78,8 @@ func (m *machine) checkStopped(state *setup.State) error {
 		"'"+m.command("cluster status")+"' shows its state; to restart it or to change its addresses, stop it and repeat the command")
 }
 
-// checkRestored returns an error if a repeated command would restore the same backup again. That would create a second cluster.
+// checkRestored keeps a repeated command with --restore from restoring the same backup twice, which would create a second cluster. It
+// returns an error if the data directory is empty again after the first restore.
 func (m *machine) checkRestored(state *setup.State) error {
 	if m.CheckNoData(m.savedDataDir(state)) != nil {
 		return nil

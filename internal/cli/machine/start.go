@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// startTimeout is the time for which a command waits until the service is ready.
+	// startTimeout is how long a command waits for the member that it has started as a system service to become ready.
 	startTimeout = time.Minute
 	// voteTimeout is how long a command waits for the autopilot to promote the new member to a voter.
 	voteTimeout  = 20 * time.Second
@@ -149,7 +149,7 @@ func (m *machine) serviceIsReady(ctx context.Context, state *setup.State) bool {
 	return (&started{client: c}).update(ctx) == nil
 }
 
-// await waits until the member is ready, and calls report.
+// await waits until the started member is ready. It then calls the function report, which prints the result of the command.
 func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) error {
 	c, err := m.connect(state, s)
 	if err != nil {

@@ -55,8 +55,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Create the cluster's data only if the saved setup phase says that this step is still open. A missing data directory is no proof:
-	// after a disk loss, new data would start a second cluster.
+	// Only the saved setup phase decides whether the cluster's data must be created. A missing data directory could also mean a lost
+	// disk, and creating new data would then start a second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
@@ -79,11 +79,9 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore copies the cluster ID from the join token to the machine's setup state. This is needed after a restore, which changes
-// the ID.
-//
-// The data directory must already have the new ID. If the machine has no data, it must instead have the CA certificate that the token
-// names.
+// followRestore updates the cluster ID in the machine's setup state after a restore has changed that ID. It takes the new ID from the
+// join token, but only in two cases. Either the data directory already has that ID, or the machine has no data and has the CA
+// certificate that the token names.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return

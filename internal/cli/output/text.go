@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// PrintTable writes aligned columns. It replaces the unprintable characters in rows.
+// PrintTable writes header and rows as aligned columns. It modifies rows in place, by passing each cell through [ReplaceUnprintable].
 func PrintTable(w io.Writer, header []string, rows [][]string) error {
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	fmt.Fprintln(tw, strings.Join(header, "\t"))

@@ -40,8 +40,8 @@ func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	return nil
 }
 
-// checkOthersAreEmpty returns an error unless the pods of all other members report that they have no data. A member that still has data
-// could keep the old cluster running, or be recovered as a second cluster. A pod that does not respond counts as having data.
+// checkOthersAreEmpty returns an error unless the pods of all other members report that they have no data. A member with data could
+// form a second cluster beside the one that this pod recovers. A pod that does not respond counts as having data.
 func (p pod) checkOthersAreEmpty(ctx context.Context) error {
 	state, found, err := backup.LoadDirectory(dataDir(0))
 	if err != nil {

@@ -26,8 +26,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These are two file names in the Kubernetes secret that holds the cryptographic keys after a rotation. "version" contains the version
-// of these keys. "former-tokens" contains the hashes of the earlier root tokens.
+// After a key rotation, the Kubernetes Secret with the cryptographic keys contains these two files. The file "version" holds the
+// version of the keys. The file "former-tokens" holds the hashes of the earlier root tokens.
 const versionName, formerName = "version", "former-tokens"
 
 type keysOptions struct {

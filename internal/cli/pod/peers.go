@@ -93,10 +93,11 @@ func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []strin
 	return ips, len(results), err
 }
 
-// announce returns the generation number as text, signed with an HMAC. This number identifies the cluster's latest restore or recovery.
+// announce returns the text with which this pod tells another pod its generation, the number of the cluster's latest restore or
+// recovery.
 //
-// The HMAC includes the nonce and the pod's DNS domain. This prevents a replay for another request, or in another installation with the
-// same secret.
+// The text is signed with an HMAC that also covers the nonce and the pod's DNS domain. So it cannot be replayed for another request, or
+// in another installation with the same secret.
 func (p pod) announce(generation int64, nonce string) (string, error) {
 	data, err := os.ReadFile(keysDir + "/secret")
 	mac := hmac.New(sha256.New, []byte(cmp.Or(textfile.Lines(data)...)))

@@ -63,7 +63,8 @@ func findPod() (p pod, err error) {
 	return p, nil
 }
 
-// splitName returns the StatefulSet and the number of a pod, or the number -1.
+// splitName splits a pod name into its StatefulSet and its number: "concord-2" gives "concord" and 2. A name of another form gives ""
+// and -1.
 func splitName(name string) (set string, number int) {
 	i := strings.LastIndexByte(name, '-')
 	number, err := strconv.Atoi(name[i+1:])

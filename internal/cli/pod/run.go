@@ -107,8 +107,8 @@ func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Contex
 
 // obstacle returns why the member must not start yet, or "".
 //
-// A pod without data needs DNS to find an existing cluster, so it waits until the Kubernetes headless service resolves. With 'concord
-// etcd', only pod 0 waits for DNS. The other pods wait for pod 0, which is part of every new cluster.
+// A pod without data waits until the Kubernetes headless service resolves, because it needs DNS to find an existing cluster. If the
+// pods run 'concord etcd', only pod 0 of the StatefulSet does so. The others wait for pod 0, which is part of every new cluster.
 func (s *supervisor) obstacle(ctx context.Context) string {
 	generation, _ := readNumber(generationFile) // runMember reports the error
 	switch {
@@ -184,8 +184,8 @@ func (s *supervisor) runMember(ctx context.Context) error {
 	return cmp.Or(err, clierr.Exit(0))
 }
 
-// expectVariable names the environment variable that contains the Helm chart's number of replicas. 'kubectl scale' does not change its
-// value.
+// expectVariable names the environment variable with the number of replicas that was configured in the Helm chart. After 'kubectl
+// scale', the real number of pods can differ from it.
 var expectVariable = envvar.OfSetting("bootstrap-expect")
 
 // moreFlags returns additional command-line flags for the member. They depend on the data in the pod's volume, and on the mounted TLS
@@ -240,8 +240,9 @@ func checkKeysVersion() error {
 	return writeNumber(keysFile, given)
 }
 
-// checkKeys returns an error if a Kubernetes secret holds the wrong version of the cluster's cryptographic keys. It requires given >=
-// newest, and given == wanted unless wanted is 0. A secret without a version counts as version 1.
+// checkKeys checks the version of the cluster's cryptographic keys in a Kubernetes secret. The argument "given" is that version; 0
+// counts as 1. A version below "newest" is rejected, because its keys were replaced. If "wanted" is nonzero, any other version is
+// rejected as belonging to another Helm release.
 func checkKeys(given, wanted, newest int64) error {
 	given = max(given, 1)
 	if wanted != 0 && given != wanted {

@@ -1,4 +1,5 @@
-// Package profiles contains the commands that save, list and export profiles.
+// Package profiles contains the commands that save, list and export profiles. A profile is a saved set of settings for connecting to a
+// cluster.
 package profiles
 
 import (

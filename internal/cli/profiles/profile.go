@@ -43,7 +43,7 @@ func load(name string) (p *profile.Profile, err error) {
 	return profile.Load(name)
 }
 
-// addProfileFlag adds --profile as another form of the argument NAME.
+// addProfileFlag adds the flag --profile to cmd. Users can pass it instead of the positional argument NAME.
 func addProfileFlag(cmd *cobra.Command) {
 	cmd.Flags().String("profile", "", "name or path of the profile; the same as NAME")
 	_ = cmd.RegisterFlagCompletionFunc("profile", func(cmd *cobra.Command, _ []string, text string) ([]string, cobra.ShellCompDirective) {

@@ -20,7 +20,7 @@ import (
 // this time, a refresh removes it from the profile.
 const probeTimeout = 3 * time.Second
 
-// runRefresh updates a profile with the data of its cluster.
+// runRefresh connects to the cluster of the named client profile, and saves the cluster's current addresses and ID in the profile.
 func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name string, yes bool) error {
 	old, err := load(name)
 	if err != nil {
@@ -51,8 +51,8 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	if err := confirmCredentials(ctx, env, old, p, yes); err != nil {
 		return err
 	}
-	// Remove an endpoint only if no member advertises it and no member responds there. This keeps, for example, a working public
-	// address.
+	// Keep each endpoint that a member advertises. Also keep each endpoint at which a member responds, such as a public address. Remove
+	// the rest.
 	cfg.ClusterID = p.ID()
 	advertised := advertisedAddrs(cfg, p, members)
 	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
@@ -114,8 +114,8 @@ func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]clien
 	if err := describe(ctx, c, p); err != nil {
 		return nil, err
 	}
-	// The status below comes from one member, whose state can be outdated. If there is a quorum, this read first
-	// brings that member up to date.
+	// ClusterStatus below asks a single member, whose state can be outdated. So call Members first: if there is a quorum, this
+	// linearizable read makes the member catch up.
 	limited, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, _ = c.Members(limited)

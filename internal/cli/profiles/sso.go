@@ -68,8 +68,9 @@ func target(ctx context.Context, env *cmdutil.Env) (*profile.Profile, error) {
 	return p, err
 }
 
-// trustsEndpoints reports whether --endpoints points to the cluster of the named profile, which may have moved after a restore. It
-// connects, and verifies the server's certificate with the profile's private CA. It returns false if the user has set TLS flags.
+// trustsEndpoints reports whether --endpoints points to the cluster of the named profile. A cluster can have new addresses after a
+// restore. The function connects, and verifies the server's certificate with the profile's private CA. It returns false if the user has
+// set TLS flags.
 func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	saved, err := profile.Load(name)
 	if err != nil || env.HasSecurityFlags() || saved.ServerName != certs.MemberName {
@@ -180,7 +181,8 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 	return login, err
 }
 
-// openBrowser ignores errors, because the person can also open the printed address.
+// openBrowser tries to open address in a web browser. It ignores errors, because the address is also printed, so the user can open it
+// by hand.
 func openBrowser(address string) {
 	opener := map[string]string{"darwin": "open", "windows": "rundll32 url.dll,FileProtocolHandler"}[runtime.GOOS]
 	words := append(strings.Fields(cmp.Or(strings.TrimSpace(os.Getenv("BROWSER")), opener, "xdg-open")), address)

@@ -51,7 +51,8 @@ func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.Clus
 	return states, failed
 }
 
-// probeClientAddr sends a request that needs a majority, but no credentials.
+// probeClientAddr finds out whether the member at endpoint is running and has a leader. It uses a request that needs no credentials,
+// and succeeds only with a quorum.
 func probeClientAddr(ctx context.Context, cluster kv.ClusterID, endpoint string) member.PeerState {
 	cfg := client.Config{Endpoints: []string{endpoint}, ClusterID: cluster, ConnectTimeout: 2 * time.Second}
 	if strings.HasPrefix(endpoint, "https://") {

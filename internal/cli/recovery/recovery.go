@@ -30,7 +30,8 @@ type Result struct {
 	states []member.PeerState // the state of each member in Salvaged.Others before the recovery
 }
 
-// InState returns the names of the other members that have this state.
+// InState returns the sorted names of those members in r.Others that are in the given state. A member without a name is listed by its
+// ID.
 func (r *Result) InState(state member.PeerState) []string {
 	names := []string{}
 	for i, s := range r.states {

@@ -45,7 +45,7 @@ func (o *checkOptions) add(flags *pflag.FlagSet) {
 	flags.StringVar(&c.ServerName, "check-server-name", "", "name that the health check expects in the TLS certificate (default: the host)")
 }
 
-// parse returns the check, or nil if no flag describes one.
+// parse builds a service's health check from the command-line flags. It returns nil if the flags describe no health check.
 func (o *checkOptions) parse() (*service.Check, error) {
 	c := o.check
 	for _, header := range o.headers {
@@ -120,7 +120,8 @@ func warnOfLoopback(w io.Writer, in service.Instance, members []kv.Member) {
 	}
 }
 
-// onSeveralMachines reports whether two members have no address in common. Loopback addresses do not count.
+// onSeveralMachines reports whether the members run on more than one machine. It assumes so if it finds a pair of members that share no
+// address. It ignores loopback addresses.
 func onSeveralMachines(members []kv.Member) bool {
 	var first []string
 	for _, m := range target.HostsOf(members) {

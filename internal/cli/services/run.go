@@ -164,7 +164,8 @@ type serviceProcess struct {
 
 	noPortCheck bool
 
-	// requested is the instance as the flags describe it, and instance is the same with all defaults.
+	// The field requested is the service instance as given by the command-line flags. The field instance is a copy with the defaults
+	// filled in.
 	requested, instance service.Instance
 	// provisional is true while the default address of the service instance is only a guess, because the cluster has not been reachable
 	// yet.
@@ -185,7 +186,8 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
-	// Test whether another process already listens on the port. If port checks are disabled, assume that one does.
+	// Test whether another process already listens on the service's port. If so, keepRegistered delays the registration. If port checks
+	// are disabled, always delay it.
 	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
@@ -244,10 +246,11 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-// listensElsewhere reports whether the child process listens on the wrong address, and so can never be registered. The child was given
-// the address s.announced at its start, but the service's address may have changed since.
+// listensElsewhere reports whether the child process listens only on an outdated address, and so can never be registered. That address
+// is s.announced, which the child received at its start.
 //
-// The old address is tested first. In the other order, a child that starts listening between the two tests could cause a false alarm.
+// Test the outdated address before the current one. Otherwise a child that starts listening on both between the two tests would cause a
+// false alarm.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
@@ -332,8 +335,9 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 	return false, nil
 }
 
-// awaitOtherProcess waits while another process is registered as the same service instance, but at most for takeoverTime. Overwriting
-// that registration would be risky: if our child process then failed, the instance would disappear from the registry.
+// awaitOtherProcess waits, at most for takeoverTime, until no other process is registered as this service instance. Registering earlier
+// would overwrite that process's entry. If our child process then failed, the entry would be removed although the other process still
+// runs.
 func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, takeoverTime)
 	defer cancel()

@@ -98,7 +98,8 @@ func (a *application) run(ctx context.Context, node *concord.Node) {
 	}
 }
 
-// hasEnded reports whether the member has ended, or is ending. Calls on a failed member return errors before its channel Done is closed.
+// hasEnded reports whether the member has ended, or is ending. It finds out by calling the member. Checking node.Done is not enough,
+// because calls start to fail before that channel is closed.
 func hasEnded(ctx context.Context, node *concord.Node) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()

@@ -97,8 +97,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Check whether the cluster now accepts the root token. The result of Bootstrap does not show this. It is false even if an earlier
-	// call, whose response was lost, has installed the token.
+	// Check whether the cluster now accepts the root token. The variable "enabled" is not enough: Bootstrap also returns false if the
+	// token was installed by an earlier call whose response was lost.
 	_, unknown := f.node.TokenCaller(ctx, id)
 	switch {
 	case unknown == nil && path == f.generatedFile:

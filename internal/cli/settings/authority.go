@@ -61,7 +61,7 @@ func (s *Member) joinRefusal() string {
 	return ""
 }
 
-// HostName returns the default name of a member with --cluster.
+// HostName returns this machine's host name up to the first dot. A member that is started with --cluster uses it as its default name.
 func HostName() (string, error) {
 	host, err := os.Hostname()
 	host, _, _ = strings.Cut(host, ".")

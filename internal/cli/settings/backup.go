@@ -105,7 +105,7 @@ func (s *backupSettings) StoreOptions() destination.Options {
 	return destination.Options{Endpoint: s.Endpoint, Region: s.Region, CAFile: s.CA, CredentialsFile: s.Credentials}
 }
 
-// open returns the store of a destination, with the S3 settings of the member.
+// open opens the backup destination at location, using the member's S3 settings. It rejects a location inside dataDir.
 func (s *backupSettings) open(location, dataDir string, checkSpace func(dir string) error) (destination.Store, error) {
 	options := s.StoreOptions()
 	options.CheckSpace = checkSpace

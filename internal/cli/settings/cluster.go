@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// DefaultPeerAddr is the default of --peer-addr with --cluster.
+// DefaultPeerAddr is the address that a member uses if --cluster is given without --peer-addr.
 const DefaultPeerAddr = ":2380"
 
 // Cluster contains the settings with which members discover each other.

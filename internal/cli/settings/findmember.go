@@ -130,8 +130,8 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 
-// findPortsOfNamedMember listens on the first free pair of client port and peer port, if ports are chosen automatically. A restarted
-// member thus gets its old ports back, as long as the other local members still hold theirs.
+// findPortsOfNamedMember listens on the first free pair of client port and peer port. For a restarted member, this is its old pair, as
+// long as the other members on this machine still hold theirs. The method does nothing unless ports are chosen automatically.
 func (s *Member) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil
@@ -155,8 +155,8 @@ func localPort(host, name string) int {
 	return 0
 }
 
-// listenLocal opens two listeners: one for other members, and one for clients on the loopback
-// address. If it returns an error, neither listener is open.
+// listenLocal opens a listener for other members on port 2380 + pair*localPortStep. It also opens a loopback listener for clients on
+// the port just below. If it returns an error, neither listener is open.
 func (s *Member) listenLocal(pair int) error {
 	peerPort := 2380 + pair*localPortStep
 	clientPort := peerPort - 1

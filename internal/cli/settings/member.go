@@ -97,7 +97,7 @@ type logSettings struct {
 	configured func() (string, error) // reads the level again; see configuredLogLevel
 }
 
-// Default returns the settings of a member without flags, variables and file.
+// Default returns the settings that a member uses if no flag, environment variable or settings file changes them.
 func Default() Member {
 	return Member{
 		Env:      "dev",
@@ -133,8 +133,8 @@ func SetValueRules(flags *pflag.FlagSet) {
 	flagvalue.WritesPath(flags, "data-dir", "backup-to")
 }
 
-// Load reads the settings that the command line does not specify from the environment and from the settings file. path is the path of
-// that file, or "" if there is none.
+// Load reads settings from the environment and from the settings file. Command-line flags take precedence. path names the settings
+// file, or is "" if there is none.
 func (s *Member) Load(flags *pflag.FlagSet, path string) (err error) {
 	s.Log.configured, s.path = configuredLogLevel(flags, path), path
 	s.File, err = loadSettings(flags, s, path)

@@ -62,14 +62,14 @@ func (p *memberProcess) serve(ctx context.Context, s Member) error {
 	for {
 		again, err := p.run(ctx, s)
 		if !again {
-			// The remedy for this error is --rejoin, but 'concord join' and 'concord init' do not have this flag. Tell the user how to
-			// set it in the settings file.
+			// After data loss, the member must be started with --rejoin. 'concord join' and 'concord init' lack this flag, so tell the
+			// user how to set it in the settings file.
 			if s.path != "" && kv.CodeOf(err) == kv.DataLoss && s.Cluster.Name != "" {
 				err = kv.WithNextStep(err, "for --rejoin, add 'rejoin: true' to "+s.path+", and remove the line after the start")
 			}
 			return p.waitAfterRemoval(ctx, s, err)
 		}
-		// concord.Open has already logged ErrRemovedWhileAbsent.
+		// Warn that this member was removed. Skip the warning for ErrRemovedWhileAbsent, which concord.Open has already logged.
 		if errors.Is(err, concord.ErrRemoved) && !errors.Is(err, concord.ErrRemovedWhileAbsent) {
 			p.log.Warn("the cluster removed this member while it was stopped; joining as a new member", "error", err)
 		}

@@ -61,8 +61,8 @@ func eachSetting(settings any, visit func(name, usage string, field reflect.Valu
 	}
 }
 
-// loadSettings sets the settings that are not specified on the command line. Environment variables
-// take precedence over the settings file. path is the path of the file, or empty. The result is its content.
+// loadSettings fills in the settings that the command line omits, from environment variables or else from the settings file at path. An
+// empty path means no file. It returns the values found in the file.
 func loadSettings(flags *pflag.FlagSet, settings any, path string) (map[string]string, error) {
 	names := settingKeys(settings)
 	if err := checkEnv(os.Environ(), names); err != nil {

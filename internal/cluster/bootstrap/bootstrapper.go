@@ -20,8 +20,8 @@ type Client interface {
 // Store writes the [Record] of this process to disk. It is called by one goroutine at a
 // time.
 type Store interface {
-	// SaveRecord replaces the previous record and returns when r is durable. After an error the
-	// process sends no more messages.
+	// SaveRecord replaces this process's stored bootstrap state with r, and blocks until r is durable. If it fails, the process sends
+	// no more bootstrap messages.
 	SaveRecord(r Record) error
 }
 
@@ -69,7 +69,7 @@ type Bootstrapper struct {
 	loggedAvailable int    // number of available processes in the last log message
 }
 
-// New returns a Bootstrapper, which can respond to queries immediately.
+// New returns a Bootstrapper. It is ready at once to answer the bootstrap queries of other processes.
 func New(cfg Config) (*Bootstrapper, error) {
 	m, err := NewMachine(cfg.Settings, cfg.Record, rand.Uint64)
 	if err != nil {
@@ -96,9 +96,8 @@ func New(cfg Config) (*Bootstrapper, error) {
 	return b, nil
 }
 
-// AddAddrs adds addresses of other processes to query. It may be called at any time and
-// repeatedly with the same addresses. With a member list it has no effect. Addresses of
-// other clusters and of this process are harmless.
+// AddAddrs adds addresses at which to look for other members. It does nothing if [Config].Peers already lists the members. It may be
+// called at any time. Duplicates, addresses of other clusters and this process's own address are harmless.
 func (b *Bootstrapper) AddAddrs(addrs ...string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -148,7 +147,7 @@ func (b *Bootstrapper) HandleQuery(query []byte) ([]byte, error) {
 	return b.encodeStatus(), nil
 }
 
-// encodeStatus returns the message for another process. mu must be held.
+// encodeStatus encodes the bootstrap status of this process, to be sent to another process. mu must be held.
 func (b *Bootstrapper) encodeStatus() []byte {
 	s := b.machine.Status()
 	s.Leaderless = b.cfg.Leaderless != nil && b.cfg.Leaderless()

@@ -107,7 +107,7 @@ func (s *Settings) check() error {
 // cluster has a member with the name of this process, the process can join as that member.
 // Otherwise it can join as a new member.
 type ClusterExistsError struct {
-	// Name is the name of a process in the existing cluster, Cluster the ID of that cluster.
+	// Name is the name of one process in the cluster that was already formed. Cluster is the ID of that cluster.
 	Name    string
 	Cluster uint64
 	// Addrs contains the peer addresses of the existing cluster. The addresses of the process named in this error come first.
@@ -129,7 +129,7 @@ type DuplicateCluster struct {
 	Name           string
 	Addrs          []string
 	OtherAddrs     []string
-	// OtherKeep is true if an operator has chosen to keep the other cluster's data.
+	// OtherKeep is true if an operator has chosen to resolve the conflict by keeping the data of the cluster with the ID Other.
 	OtherKeep bool
 }
 
@@ -143,8 +143,7 @@ type Input struct {
 	// IsResponse is true if Received is the response to a query of this process. This proves that
 	// messages pass in both directions.
 	IsResponse bool
-	// Target is the name that the queried process has in the member list. It is empty if there is
-	// no member list.
+	// Target is the name under which [Settings].Peers lists the process that has responded. It is empty if Peers is not configured.
 	Target string
 	// Delayed is true if this process was suspended or a query has timed out. The process may then have missed an existing cluster, so
 	// it restarts its search, at most maxDelays times.
@@ -158,8 +157,8 @@ type Input struct {
 // Output lists the actions that the caller of [Machine.Step] must execute, in the order
 // of the fields.
 type Output struct {
-	// Save is the record to write to disk; nil if it has not changed. The record must be durable
-	// before this process sends any message, including the response to a received query.
+	// Save is this process's new bootstrap state, or nil if the state is unchanged. The caller must make it durable before sending any
+	// message, including the response to a received query.
 	Save *Record
 	// QueryAll means that the caller must query all other processes immediately.
 	QueryAll bool
@@ -234,7 +233,7 @@ const maxDelays = 3
 // form a new one ([Settings].JoinOnly).
 const anyCluster = 1<<64 - 1
 
-// Status returns the message to send as a query or a response.
+// Status returns this process's state in the bootstrap protocol. The process sends it to its peers, both in queries and in responses.
 func (m *Machine) Status() *Status {
 	s := &Status{
 		Version: version, ClusterName: m.settings.ClusterName, Name: m.settings.Name, Names: m.names, Expect: m.settings.Expect,

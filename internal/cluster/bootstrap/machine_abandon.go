@@ -20,10 +20,10 @@ import (
 // This is the quorum-based termination protocol of Skeen ("A Quorum-Based Commit
 // Protocol", 1982). The quorum is all members except one.
 
-// abandon permanently gives up one proposal to form a cluster. It returns false if there is nothing to give up.
+// abandon makes this process withdraw for good from one proposed cluster, and reports whether it did.
 //
-// This process gives up an accepted proposal if a new process has taken the proposer's name. It also gives up a proposal that another
-// proposed member has given up.
+// There are two reasons to withdraw. Either this process has accepted the proposal, and the proposer was since replaced by a new
+// process with the same name. Or another member of the proposed cluster has withdrawn.
 func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false

@@ -10,8 +10,8 @@ import (
 
 const maxPeers = 3 * MaxMembers
 
-// key returns the key of a process in m.peers: its name if there is a member list,
-// otherwise its ID.
+// key returns the map key for a process in m.peers. This is the name of the process if the members' names are configured in advance,
+// and otherwise its ID.
 func (m *Machine) key(id uint64, name string) string {
 	if m.names != nil {
 		return name

@@ -214,7 +214,7 @@ func (m *Machine) provesFailure(o *peer, p *Proposal) bool {
 	}
 	r := &o.status.Record
 	if m.names != nil && r.Phase == Formed && slices.Equal(r.Proposal.memberNames(), m.names) {
-		// The proposal p cannot succeed, because a majority of the same members has already formed another cluster.
+		// The proposal p cannot succeed, because a majority of the configured member list has already formed another cluster.
 		return true
 	}
 	proposerHasWithdrawn := r.ID == p.Proposer && r.newerThan(p.Seq) && !r.Proposal.equal(p)

@@ -23,7 +23,7 @@ type Member struct {
 
 // Proposal describes a cluster that a process proposes to form, with itself as one of the members.
 type Proposal struct {
-	// Cluster is the random ID of the cluster, never 0. It is unique per proposal.
+	// Cluster is the ID that the proposed cluster will have. Each [Proposal] has its own random ID, which is never 0.
 	Cluster uint64 `json:"cluster,string"`
 	// Proposer is the ID of the member that made the proposal. Seq is the sequence number of the
 	// proposer's [Record] at the time of the proposal.
@@ -101,7 +101,7 @@ type Record struct {
 	ID uint64 `json:"id,string"`
 	// Seq is a sequence number. Every change of this Record increments it.
 	Seq uint64 `json:"seq,omitempty"`
-	// Phase is the state of the process in the protocol. Proposal is nil in phase Free.
+	// Phase says how far this process has come in forming a cluster. Proposal is the proposed cluster; it is nil in the phase Free.
 	Phase    Phase     `json:"phase,omitempty"`
 	Proposal *Proposal `json:"proposal,omitempty"`
 	// Abandoned lists the IDs of proposed clusters from which this process has permanently withdrawn.
@@ -114,8 +114,8 @@ func (r *Record) isFormedIn(cluster uint64) bool {
 	return r.Phase == Formed && r.Proposal.Cluster == cluster
 }
 
-// newerThan reports whether r has changed since it had the sequence number seq. It is always true once the cluster is formed, because r
-// is then final.
+// newerThan reports whether r is newer than its version with the sequence number seq. A Record in the final phase, Formed, always
+// counts as newer.
 func (r *Record) newerThan(seq uint64) bool { return r.Seq > seq || r.Phase == Formed }
 
 // Status is the only message of the bootstrap protocol. It contains the state of the sender.
@@ -178,7 +178,7 @@ func (e *VersionError) Error() string {
 		"run the same Concord version on all members until the cluster exists", e.Version, version)
 }
 
-// errBadMessage is wrapped by every error about an invalid message or record.
+// errBadMessage is wrapped by every error about an invalid bootstrap message or an invalid bootstrap state ([Record]).
 var errBadMessage = errors.New("bootstrap: received an invalid message from another member")
 
 func (s *Status) encode() []byte {
@@ -242,9 +242,8 @@ func validStrings(list []string, limit int) bool {
 	return len(list) <= limit && !slices.ContainsFunc(list, func(t string) bool { return t == "" || len(t) > maxStringSize })
 }
 
-// MemberRecord returns the record of a process that did not take part in the bootstrap:
-// it has joined its cluster or was restored from a backup. A Bootstrapper with this
-// record only responds to queries.
+// MemberRecord returns the bootstrap state ([Record]) for a member that did not help to form its cluster. Such a member has joined
+// later, or was restored from a backup. A Bootstrapper in this state only responds to queries.
 func MemberRecord(cluster, id uint64, name string) Record {
 	return Record{ID: id, Phase: Formed, Proposal: &Proposal{Cluster: cluster, Proposer: id, Members: []Member{{ID: id, Name: name}}}}
 }

@@ -206,7 +206,8 @@ type loggedProblem struct {
 	at    time.Time
 }
 
-// logProblem logs a problem with another process if it is new. mu must be held.
+// logProblem logs err as the reason why the bootstrap waits for the named member. It does not log the same reason twice in a row. mu
+// must be held.
 func (b *Bootstrapper) logProblem(name string, err error, level slog.Level) {
 	last, now := b.logged[name], time.Now()
 	text := err.Error()

@@ -47,7 +47,7 @@ type Announcement struct {
 	GossipAddr string
 	// Incarnation counts the starts of the process. A higher value means a newer announcement.
 	Incarnation uint64
-	// Stamp counts the changes of the announcement since the process started. Discovery sets it.
+	// Stamp counts how often this announcement has changed since the process started. This package fills in the field.
 	Stamp uint64
 	// Version is the Concord version.
 	Version string

@@ -42,7 +42,8 @@ func (d delegate) LocalState(bool) []byte {
 	return out
 }
 
-// MergeRemoteState receives the announcements that LocalState has returned on another process.
+// MergeRemoteState learns about other processes from a gossip peer. b is the result of that peer's LocalState: an encoded list of
+// [Announcement] values.
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	for _, relayed := range decodeState(b) {
 		d.g.receive(relayed)

@@ -40,9 +40,9 @@ type Config struct {
 	// Stamp. Discovery calls it before each transmission, from one goroutine at a time. Self must
 	// not call methods of Discovery.
 	Self func() Announcement
-	// Handler receives the processes and conflicts that were found; optional.
+	// Handler is notified when discovery finds another process or detects a [Conflict]. It may be nil.
 	Handler Handler
-	// BeaconKey encrypts and decrypts beacons. If it is nil, multicast is off.
+	// BeaconKey encrypts and decrypts the multicast packets with which processes find each other. If it is nil, multicast is off.
 	BeaconKey cipher.AEAD
 	// GossipKeys are the gossip keys, 32 bytes each. The first one encrypts, and all of them
 	// decrypt. If there are none, gossip is off. See [Discovery.SetGossipKeys].
@@ -163,7 +163,8 @@ type Process struct {
 // Conflict describes two processes that cannot be members of the same cluster.
 type Conflict struct {
 	Kind ConflictKind
-	// A and B are the announcements of the two processes. If this process is one of them, it is A.
+	// A and B are what the two conflicting processes publish about themselves. If the local process is one of the two, A describes the
+	// local process.
 	A, B Announcement
 }
 
@@ -310,7 +311,7 @@ func (d *Discovery) Processes() []Process { return d.registry.listProcesses() }
 // minutes, ordered by cluster name and address.
 func (d *Discovery) Foreign() []ForeignProcess { return d.registry.listForeign() }
 
-// Problems returns the current failures, ordered by source and target.
+// Problems returns the current failures of multicast, gossip and seed queries, sorted by [Problem.Source] and [Problem.Target].
 func (d *Discovery) Problems() []Problem { return d.problems.list() }
 
 // GossipAddr returns the gossip address of this process, as IP:PORT; empty if it does not gossip.

@@ -34,8 +34,8 @@ type interfaceConn struct {
 	list func() ([]iface, error)
 	note func(target string, err error)
 
-	// joined contains the interfaces that have joined the group. Only the goroutine that calls
-	// updateInterfaces and send uses it.
+	// joined contains the network interfaces on which the socket has joined the multicast group. Only one goroutine uses this field:
+	// the caller of the methods updateInterfaces and send.
 	joined []iface
 }
 

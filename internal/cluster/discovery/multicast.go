@@ -16,7 +16,7 @@ import (
 const (
 	// intervalWaiting is the beacon interval of a process that has no cluster yet.
 	intervalWaiting = time.Second
-	// intervalInCluster is the beacon interval of a process that belongs to a cluster.
+	// intervalInCluster is the time between a process's multicast announcements (beacons) once it belongs to a cluster.
 	intervalInCluster = 10 * time.Second
 	// startQueries is the number of multicast queries that a process sends when it starts. It sends several because packets can be
 	// lost.
@@ -35,7 +35,7 @@ const (
 
 // groupConn sends and receives packets of a multicast group on all network interfaces.
 type groupConn interface {
-	// updateInterfaces joins the multicast group on each new network interface, and reports whether there were any.
+	// updateInterfaces joins the multicast group on each new network interface. It reports whether there was a new interface.
 	updateInterfaces() bool
 	send(packet []byte)
 	receive(buf []byte) (n int, from netip.AddrPort, err error)
@@ -162,7 +162,7 @@ func (m *multicast) sendLoop(ctx context.Context, r groupConn) {
 	}
 }
 
-// interval returns the time until the next beacon. sent is the number of beacons sent so far.
+// interval returns the time until this process sends its next multicast discovery packet. sent is the number of such packets so far.
 func (m *multicast) interval(sent int) time.Duration {
 	switch {
 	case sent < startQueries:

@@ -17,13 +17,12 @@ const (
 	maxProcesses = 256
 	// maxForeign limits how many processes of other clusters are remembered and logged. Further ones are ignored.
 	maxForeign = 64
-	// expireAfter is how long a process may remain unobserved before it is removed.
+	// expireAfter is how long the registry remembers a process after discovery has last seen it.
 	expireAfter = 10 * time.Minute
 )
 
-// registry stores the announcement of this process, and everything that multicast, gossip and seed
-// queries have found. Changes are collected in the field pending, and the method dispatch passes
-// them to the [Handler].
+// registry stores what is known about this process, and about the other processes found by multicast, by gossip or at seed addresses.
+// It queues changes in registry.pending, until registry.dispatch passes them to the [Handler].
 type registry struct {
 	// Set by newRegistry, then read only.
 	cluster  string
@@ -64,7 +63,7 @@ type (
 	}
 )
 
-// pendingEvents are the changes that dispatch has not passed to the handler yet.
+// pendingEvents contains the discovered processes and conflicts that registry.dispatch has yet to report to the [Handler].
 type pendingEvents struct {
 	processes map[uint64]bool
 	foreign   map[foreignKey]bool
@@ -160,8 +159,8 @@ func (r *registry) observe(a Announcement, source, from string, age time.Duratio
 	s := Process{Announcement: a, Source: source, From: from, LastSeen: now.Add(-age)}
 	r.mu.Lock()
 	if announces && a.ID == self.ID {
-		// An announcement with this process's ID is normally an echo of its own current or earlier announcement. If it is neither, a
-		// second process uses the same data directory, or a copy of it.
+		// An announcement with this process's ID is normally just an echo. It cannot be an echo if it is newer than this process's own
+		// announcement, or equally new but different. A second process then uses the same data directory, or a copy of it.
 		contradicts := !self.newer(a) && !a.SameContent(self)
 		if a.newer(self) || contradicts {
 			r.addConflict(Conflict{Kind: DuplicateID, A: self, B: a})
@@ -212,7 +211,7 @@ func (r *registry) add(s Process) {
 	r.pending.processes[s.ID] = true
 }
 
-// remove removes a process and its conflicts. mu must be held.
+// remove forgets a discovered process, and all [TwoClusters] conflicts that involve it. The caller holds r.mu.
 func (r *registry) remove(id uint64) {
 	delete(r.processes, id)
 	delete(r.pending.processes, id)
@@ -282,8 +281,8 @@ func (r *registry) addForeign(s ForeignProcess, host string) {
 	r.wakeDispatch()
 }
 
-// gossipTargets returns the gossip addresses of the known processes that are not connected yet. The argument contains the IDs of the
-// connected processes. As a side effect, gossipTargets sets their LastSeen to the current time.
+// gossipTargets returns the gossip addresses of the known processes whose IDs are not in "connected". As a side effect, it sets
+// LastSeen of each connected process to the current time.
 func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -380,7 +379,8 @@ func (r *registry) takePending() (found []Process, conflicts []Conflict, foreign
 	return found, conflicts, foreign
 }
 
-// listConflicts returns the known conflicts, ordered by kind and process IDs.
+// listConflicts returns the known pairs of processes that cannot be members of the same cluster. They are sorted by the kind of
+// conflict, then by process IDs.
 func (r *registry) listConflicts() []Conflict {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -182,7 +182,8 @@ type seedRound struct {
 	found   map[string]bool // as IP:PORT
 }
 
-// report records the result of using an address, a DNS name or the seed file. nil means success.
+// report records the outcome of querying a seed address, resolving a DNS name, or reading the file of seed addresses. A nil err means
+// success.
 func (r *seedRound) report(ctx context.Context, target string, err error) {
 	if ctx.Err() != nil {
 		return // canceled, not failed

@@ -60,7 +60,7 @@ type listener struct {
 	once   sync.Once
 }
 
-// Listen opens a listener at addr. A previous listener at this address must be closed.
+// Listen opens a listener at addr. The caller must first close any previous listener at this address.
 func (n *Network) Listen(addr string) net.Listener {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -150,9 +150,8 @@ func (r *Ring) Gossip() [][]byte {
 // cipher follows later changes of the secrets immediately.
 func (r *Ring) Beacon() cipher.AEAD { return ringAEAD{ring: r} }
 
-// Server returns the TLS configuration for inbound peer connections; see [Keys.Server].
-// It accepts certificates of all secrets. Changes of the Ring take effect immediately.
-// The caller owns the result.
+// Server returns the TLS configuration for inbound peer connections; see [Keys.Server]. A peer's certificate may be derived from any
+// cluster secret in the Ring. Changes of the Ring take effect immediately. The caller owns the result.
 func (r *Ring) Server() *tls.Config {
 	cfg := r.withFreshCertificate().server.Clone()
 	cfg.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return r.withFreshCertificate().server, nil }
@@ -213,8 +212,8 @@ var errUnknownSecret = errors.New("message was not encrypted with a known secret
 
 func (b ringAEAD) Open(dst, nonce, ciphertext, additional []byte) ([]byte, error) {
 	for _, k := range b.ring.current.Load().keys {
-		// If the method Open fails, it may overwrite the unused capacity of dst. Pass dst without
-		// unused capacity, so that Open must allocate new memory.
+		// A failed decryption may overwrite the spare capacity of dst. So limit the capacity to the length, which makes k.beacon.Open
+		// allocate a new buffer.
 		if out, err := k.beacon.Open(dst[:len(dst):len(dst)], nonce, ciphertext, additional); err == nil {
 			return out, nil
 		}

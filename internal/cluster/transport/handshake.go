@@ -79,7 +79,7 @@ const (
 	// OtherHistory: the contacted process belongs to a cluster that went through a disaster recovery. The connecting member is not part
 	// of the recovered cluster.
 	OtherHistory
-	// OtherScope: the two processes have different values of [Config].Scope.
+	// OtherScope: the two processes differ in [Config].Scope, the label that tells a cluster apart from a copy of it.
 	OtherScope
 	// IDInUse: another process is still connected with the same member ID as the dialing member.
 	IDInUse

@@ -10,7 +10,7 @@ import (
 
 // Timing of link renewal.
 const (
-	// renewRetry is the delay after a failed renewal of a link before the next attempt.
+	// renewRetry is the delay before the next attempt if [Transport.Renew] has failed to replace the connections to a peer.
 	renewRetry = 2 * time.Second
 	// drainTimeout applies when the connections to a peer are replaced. It limits the wait for the peer to read the last messages on
 	// the old connections.

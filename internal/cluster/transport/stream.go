@@ -23,7 +23,7 @@ const (
 	// closeTimeout is how long a connection stays open so that a last response can get through. A process that has sent a response
 	// waits this long for its peer to read it. A process whose write to a stream has failed waits this long for its peer's response.
 	closeTimeout = time.Second
-	// maxStreamDelay is the maximum time for which SendStream waits after a failed stream before it returns.
+	// maxStreamDelay caps the backoff of SendStream. After a failure, SendStream can sleep up to this long before it returns the error.
 	maxStreamDelay = 30 * time.Second
 )
 

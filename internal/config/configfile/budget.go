@@ -9,7 +9,7 @@ import (
 // These limits keep a small configuration file from expanding to more data than fits into memory. A file expands in two ways: YAML
 // aliases repeat values, and each nested key repeats the names of its parents.
 const (
-	// MaxBytes is the maximum size of an input. It is the maximum size of a gRPC request.
+	// MaxBytes is the maximum size of a configuration input, such as a file. The value equals gRPC's size limit for a request.
 	MaxBytes = 1<<31 - 1
 	// MaxValues is the maximum number of values in a file, and of files in a directory.
 	MaxValues = 1_000_000
@@ -30,7 +30,8 @@ func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 	return data, err
 }
 
-// budget counts the values and bytes that one pass over a file produces.
+// budget limits how far a configuration file can expand, for example through YAML aliases. It counts the resulting values and their
+// bytes.
 type budget struct {
 	values          int
 	bytes, maxBytes int64

@@ -30,8 +30,8 @@ type Entry struct {
 	// Path is nil unless the format has nested maps.
 	Path *Path
 
-	// outline, if not empty, is used instead of Key by [Merge]. It hides slashes that do not mean nesting: the name "/api/v1" becomes
-	// ".api.v1". See [outlineOf].
+	// outline is a variant of Key that keeps [Merge] from splitting a name such as "/api/v1" into nested maps. The slashes of such a
+	// name are replaced by dots; see [outlineOf]. If outline is empty, Merge uses Key.
 	outline string
 	// typed is the value as a boolean, number or list. If it is set, [Encode] writes it instead of the string value; see [WithTypes].
 	typed *typedValue
@@ -106,7 +106,8 @@ func secondDocumentError(line int) error {
 	return fmt.Errorf("line %d: a second document starts here; the file can contain only one", line)
 }
 
-// ParseDocuments is like [Parse], but returns all documents that are not empty.
+// ParseDocuments is like [Parse] for a file that can contain several documents, as YAML does with "---". It returns all non-empty
+// documents.
 func ParseDocuments(format Format, data []byte) (documents []Document, _ error) {
 	text, err := DecodeText(data)
 	switch {
@@ -136,7 +137,7 @@ func ParseDocuments(format Format, data []byte) (documents []Document, _ error) 
 	return documents, nil
 }
 
-// tree contains the values of one document. The field line is the number of the document's first line.
+// tree is one parsed document of a configuration file. The field line is the line number at which the document starts.
 type tree struct {
 	root *node
 	line int
@@ -229,8 +230,8 @@ func (c *collector) add(e Entry) error {
 	return nil
 }
 
-// warnOfSyntax warns that a text was parsed as syntax and is missing from the value. For example, an unquoted #1e90ff is read as a
-// comment.
+// warnOfSyntax warns that text which was probably meant as a value has been read as file syntax. For example, an unquoted hex color is
+// read as a comment. start is the first character of the lost text.
 func (c *collector) warnOfSyntax(line int, key string, start byte) {
 	c.warn(line, "the text that starts with %c is not stored in %q; if it belongs to the value, write it in quotes", start, key)
 }

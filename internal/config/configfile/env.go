@@ -19,7 +19,8 @@ var VariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 // envComment matches a comment after an unquoted value. As in shells, it starts only after a space.
 var envComment = regexp.MustCompile(`[ \t](#.*)$`)
 
-// The characters after a backslash in double quotes, and their meaning.
+// envEscapes lists the characters that form an escape sequence after a backslash inside double quotes. The character at the same index
+// in envEscaped is the result: for example, n gives a newline.
 const envEscapes, envEscaped = "nrt\"\\$`", "\n\r\t\"\\$`"
 
 // envParser reads lines of the form NAME=VALUE. It does not expand variables such as $HOME.
@@ -81,7 +82,8 @@ func (p *envParser) variable(line string) error {
 	return p.out.add(Entry{Key: name, Value: []byte(value), Source: source})
 }
 
-// unquoted returns the value in text, which is the part of a line after the equals sign.
+// unquoted parses a value without quotes. text is the rest of the line after the equals sign. A trailing comment and surrounding white
+// space are removed.
 func (p *envParser) unquoted(name, text string) (string, error) {
 	if err := p.checkOneLine(text); err != nil {
 		return "", err

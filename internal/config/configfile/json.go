@@ -98,7 +98,8 @@ func errorOffset(text string, syntax *json.SyntaxError) int {
 	return at
 }
 
-// JSONMistake describes the common mistake in text that has caused a syntax error. It returns nil for other causes.
+// JSONMistake explains a JSON syntax error if its cause is a common mistake, such as a trailing comma or single quotes. It returns nil
+// for other causes.
 func JSONMistake(text string, syntax *json.SyntaxError) error {
 	at := errorOffset(text, syntax)
 	r, _ := utf8.DecodeRuneInString(text[at:])

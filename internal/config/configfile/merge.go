@@ -17,19 +17,19 @@ type Layer struct {
 // level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest remembers which entry last defined this name as a value, as a map, and so on; see [role]. A later input ([Layer]) wins
-	// over an earlier one. Within one input, the first entry wins.
+	// latest holds, for each [role] of this node (value, map, list and so on), the configuration entry that gave the node this role. If
+	// several entries did, it is the first one in the latest input ([Layer]).
 	latest [roles]*layerEntry
-	// replaceable lists the entries that a later input ([Layer]) overrides if it defines this name again. There is one list for each
-	// way to define the name, such as value, map or list; see [role].
+	// replaceable lists the entries that are overridden if a later input ([Layer]) also defines the path of this tree node. A path can
+	// be defined as a value, a map, a list and so on. Each such [role] has its own slice.
 	replaceable [roles][]*layerEntry
 	// keys contains the merged entries whose path ends at this tree node. There can be several if one input spells the same name in
 	// different ways.
 	keys []*layerEntry
 }
 
-// layerOf returns the number of the last merged input ([Layer]) that defines the name l in the form r, for example as a map. It returns
-// 0 if there is none.
+// layerOf returns the number of the last configuration input ([Layer]) that uses the name l in the role r, or 0 if none does. For
+// example, an input with db/port=1 uses the name "db" in the role asMap.
 func (l *level) layerOf(r role) int {
 	if l.latest[r] == nil {
 		return 0
@@ -43,9 +43,9 @@ type step struct {
 	role role
 }
 
-// replacedBy returns the kinds of definitions ([role]) that override s if they appear in a later configuration file. For example, the
-// plain value db=1 is overridden by the map db/port=2. But if the given [Layer] itself defines the name in both ways, the two kinds can
-// coexist.
+// replacedBy returns the forms (value, null, list or map) in which a later configuration file can redefine the name s to override it.
+// For example, the map db/port=2 overrides the value db=1. Two forms can coexist if the input number "layer" itself uses both for this
+// name.
 func (s step) replacedBy(layer int) []role {
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {

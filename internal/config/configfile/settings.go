@@ -49,7 +49,7 @@ func ReadSettings(path string) ([]Setting, error) {
 	return settings, nil
 }
 
-// Line returns the number of the line with the value.
+// Line returns the line number at which the setting's value appears in the file.
 func (s Setting) Line() int { return s.value.line }
 
 // IsNull reports whether the value is missing.

@@ -45,7 +45,8 @@ func (t *tomlTree) syntaxError(text string, err error) error {
 	if !errors.As(err, &invalid) {
 		return err
 	}
-	// Highlight is a subslice of Data, so the difference of their capacities is its offset.
+	// Find the offset of the error in the text. invalid.Highlight is a subslice of the parser's input, so the offset is the difference
+	// between the capacities of the two slices.
 	offset := min(max(0, cap(t.parser.Data())-cap(invalid.Highlight)), len(text)-1)
 	line := t.lines.at(offset)
 	rest, _, _ := strings.Cut(text[offset:], "\n")
@@ -88,8 +89,8 @@ func (t *tomlTree) names(key unstable.Iterator) (path []*node, err error) {
 
 // open returns the named map or list in parent, and creates it if necessary.
 //
-// TOML allows extending a table only if it was defined with certain kinds of syntax. The parameter "allowed" lists these kinds. The
-// parameter "origin" is the syntax to record for a new table.
+// In TOML, whether a table may be extended depends on how it was defined, for example by a header or inline. So open reuses a table
+// only if it was defined in one of the ways in "allowed". The parameter "origin" says how a new table is being defined.
 func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOrigin) (*node, error) {
 	if child := parent.child(name.text); child != nil && slices.Contains(allowed, t.origins[child]) {
 		return child, nil

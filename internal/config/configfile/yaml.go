@@ -65,7 +65,8 @@ func yamlTrees(text string, documents []*yaml.Node) (trees []tree, _ error) {
 type yamlTree struct {
 	// budget limits the total size of the map keys. YAML aliases and merge keys can repeat them many times.
 	budget *budget
-	// anchors contains the converted values that have an anchor. A value is nil during its conversion.
+	// anchors caches the converted form of each YAML node that has an anchor (&name). The entry is nil while the node is still being
+	// converted.
 	anchors map[*yaml.Node]*node
 }
 

@@ -17,8 +17,8 @@ import (
 
 // yamlDocuments returns the documents that are not empty. It does not expand aliases.
 func yamlDocuments(text string) ([]*yaml.Node, error) {
-	// The YAML library would misread some parts of the text. Replace them with a random word during parsing. The word starts with Q,
-	// because \Q is not a valid escape sequence.
+	// The YAML library would misread some characters and escape sequences. Hide them behind random placeholders during parsing. A
+	// placeholder starts with Q, so that it cannot form a valid escape sequence with a preceding backslash.
 	mask := yamlMask("Q" + rand.Text()[:12])
 	masked := mask.hide(text)
 	documents, err := decodeYAML(masked)
@@ -28,8 +28,8 @@ func yamlDocuments(text string) ([]*yaml.Node, error) {
 	source := newYAMLSource(masked)
 	complete := func(n *yaml.Node) error {
 		source.markText(n)
-		// If a key has no value, take the comment that follows it directly from the source text. The YAML library does not always
-		// attach that comment to the same node.
+		// For a key without a value, as in "name:", read the comment after the colon from the source text. The YAML library is
+		// inconsistent about which node gets that comment.
 		if isOmitted(n) {
 			n.LineComment = commentStart(source.at(n))
 		}
@@ -97,7 +97,8 @@ func (s *yamlSource) markText(n *yaml.Node) {
 	}
 }
 
-// commentStart returns the first two bytes of a comment that follows the spaces at the start of text, or "".
+// commentStart checks whether text begins with a YAML comment, ignoring leading spaces and tabs. If so, it returns the first two bytes
+// of the comment, otherwise "".
 func commentStart(text string) string {
 	text = strings.TrimLeft(text, " \t")
 	if strings.HasPrefix(text, "#") {

@@ -115,7 +115,8 @@ func (c *FileClaim) Release() {
 	c.marker = nil
 }
 
-// holds reports whether path still refers to the given open file. The file comes from [claim], and may be nil.
+// holds reports whether the open file "marker", which [claim] has returned, is still the file at path. It returns false if marker is
+// nil.
 func holds(marker *os.File, path string) bool {
 	return marker != nil && marker.Name() == path && atomicfile.HasName(marker)
 }

@@ -182,5 +182,5 @@ func writeFiles(dir string, names []string, entries []configfile.Entry) error {
 	return nil
 }
 
-// ErrNotEmpty means that a directory for a new configuration contains other files.
+// ErrNotEmpty means that a configuration cannot be written to a directory, because the directory already contains unrelated files.
 var ErrNotEmpty = errors.New("the directory is not empty")

@@ -15,9 +15,8 @@ const maxNameBytes = 255
 
 var escapedByte = regexp.MustCompile(`%[0-9A-Fa-f]{2}`)
 
-// keyOf returns the key of a file. path is relative to the directory of the configuration and contains
-// slashes. A percent sign and two hexadecimal digits represent a byte, so that a file name can
-// represent every key.
+// keyOf converts the path of a file to the key that the file represents. The path is slash-separated and relative to the
+// configuration's directory. keyOf decodes escapes such as %20, which allow any key to be written as a file name.
 func keyOf(path string) string {
 	return escapedByte.ReplaceAllStringFunc(path, func(escaped string) string {
 		var b byte

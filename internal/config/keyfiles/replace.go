@@ -24,8 +24,8 @@ import (
 // ownerFile marks a directory whose content [Files.Replace] may delete.
 const ownerFile, ownerText = ".concord-run", "'concord run --files' replaces all files in this directory.\n"
 
-// revisionFile contains the store revision from which the files were written, and a hash of their keys and values. A process locks
-// revisionFile while it writes the files.
+// revisionFile names a file that accompanies keys that were written out as files. It contains the store revision of these keys, and a
+// hash of the keys and values. A process locks it while writing the other files.
 const revisionFile = ".concord-revision"
 
 // stagingDir contains the changed files until all of them are written.
@@ -90,10 +90,11 @@ func (f *Files) hold(dir string) error {
 	return nil
 }
 
-// BeforeRead remembers which revision the files have now. Call it before reading the keys from the store. If another process then
-// writes files with a higher revision than these keys, the next write is skipped.
+// BeforeRead notes the revision of the files on disk. Call it before reading keys from the store. If another process then writes a
+// newer revision than the one read, this process skips its next write.
 //
-// Files that existed before this call are always overwritten. Their revision may be higher only because the cluster was restored.
+// Files that have not changed since this call are overwritten even if their revision is higher, because the cluster may have been
+// restored.
 func (f *Files) BeforeRead() {
 	data, _ := os.ReadFile(filepath.Join(f.Dir, revisionFile)) // missing before the first write
 	f.seen = string(data)
@@ -102,10 +103,11 @@ func (f *Files) BeforeRead() {
 // errOutdated means that the files in the directory do not contain the expected keys and values.
 var errOutdated = errors.New("the files have other entries")
 
-// Outdated reports whether the files no longer hold the given entries, because another process has overwritten them. It returns false
-// if that process wrote a higher revision after [Files.BeforeRead].
+// Outdated reports whether another process has overwritten the files, so that the entries must be written again. The result is false if
+// that process wrote newer data: a higher revision, after [Files.BeforeRead] was called.
 //
-// Files that still hold the entries are marked with the given revision. A slower process then cannot replace them with older data.
+// If the files still match the entries, Outdated stores the given revision with them. This keeps a slower process from writing older
+// data.
 func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
 	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
 }
@@ -232,7 +234,8 @@ func moveInto(from, to string) error {
 
 // write creates missing files, atomically replaces outdated ones, and sets the mode and the owner of all.
 func (f *Files) write(dir string, names []string, entries []configfile.Entry) error {
-	// Do not set the mode of stagingDir, because that would clear the setgid bit that it has inherited.
+	// Mark stagingDir as prepared, so that the loop below leaves its mode alone. Setting the mode would clear the directory's inherited
+	// setgid bit.
 	access, prepared := f.Access, map[string]bool{stagingDir: true}
 	// Always set a mode, because an existing file can have another mode from an earlier run.
 	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600)))

@@ -39,8 +39,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 		return errors.Is(err, fs.ErrNotExist)
 	})
 	if previous != "" && hasOnly(dir, previous, names, entries) {
-		// The files already have the correct content, so only update their mode and owner. The code below would also delete an older
-		// version of the files, which an application may still be reading.
+		// The files already have the correct content, so only update their mode and owner. Returning here also keeps the older versions
+		// of the files, which an application may still be reading.
 		return f.write(filepath.Join(dir, previous), names, entries)
 	}
 	deleteWhere(dir, func(name string) bool { return strings.HasPrefix(name, filesPrefix) && name != previous })
@@ -53,8 +53,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 	}
 	retained := map[string]bool{ownerFile: true, revisionFile: true, CurrentLink: true, previous: true, filepath.Base(next): true}
 	for _, name := range names {
-		// Create a symbolic link for each new top-level name. Its target exists only after
-		// CurrentLink is changed below.
+		// Create a symbolic link NAME -> CurrentLink/NAME for each top-level file or directory. A new link dangles until CurrentLink is
+		// switched below.
 		if top, _, _ := strings.Cut(name, "/"); !retained[top] {
 			retained[top] = true
 			if err := setLink(filepath.Join(dir, top), filepath.Join(CurrentLink, top)); err != nil {

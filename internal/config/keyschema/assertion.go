@@ -17,9 +17,9 @@ import (
 type assertion struct {
 	keyword, expected string
 	accepts           func(*budget, *value) bool
-	// onlyFor is the type to which the keyword applies, or "" for all types.
+	// onlyFor is the JSON type that this schema keyword checks, for example "number" for the keyword "minimum". "" means all types.
 	onlyFor string
-	// types contains the types of the values of "enum" or "const".
+	// types is set for the JSON Schema keywords "enum" and "const". It contains the JSON types of the values that the keyword allows.
 	types map[string]bool
 }
 

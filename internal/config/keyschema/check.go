@@ -68,8 +68,8 @@ type visit struct {
 
 // check validates v against the subschema n; a nil n accepts all values.
 //
-// v may be only partly known, so its unknown parts could still violate n. With prove=true, check does extra work to rule this out, and
-// sets result.certain if it succeeds.
+// Parts of v may be unknown. With prove=true, check does extra work to show that v is valid whatever these parts contain. If it
+// succeeds, it sets result.certain.
 func (c *checker) check(n *node, v *value, prove bool) result {
 	if c.nesting == maxNesting || !c.spend(1) {
 		c.exhaust()
@@ -101,8 +101,8 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 
 // test validates the current value against n, the subschema of a JSON Schema "if" or "not".
 //
-// Here, a missing property always counts as missing. Other checks may treat it as an empty map, because the store has no keys for empty
-// maps.
+// The store cannot hold an empty map, so validation sometimes assumes that a missing property is an empty map. test turns this
+// assumption off.
 func (t *visit) test(n *node) result {
 	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
 	t.assumeEmptyMaps = false

@@ -105,8 +105,9 @@ func (t *visit) checkSize() {
 	}
 }
 
-// possibleNames returns an upper bound for the number of properties in the map that is being validated. The map can have more
-// properties than its store keys show. Some keys may be unknown to the validator, and a property that is an empty map has no key.
+// possibleNames returns an upper bound for the number of properties in the map that is being validated. Counting the known keys is not
+// enough, for two reasons. The validator may have been given only some of the keys. Also, a property whose value is an empty map has no
+// key in the store.
 func (t *visit) possibleNames() int {
 	count := len(t.v.children)
 	if t.v.kind == someKeys {

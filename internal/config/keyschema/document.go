@@ -53,8 +53,8 @@ func (s *Schema) CheckKey(k Key) *Violation {
 	return violation
 }
 
-// CheckAll builds one JSON document from all keys, and validates it against the schema. Each key gets exactly one position and one type
-// in the document. The returned violations are sorted.
+// CheckAll builds one JSON document from all keys, validates it against the schema, and returns the sorted violations. Each key is
+// interpreted in only one way: it gets one JSON path and one JSON type.
 func (s *Schema) CheckAll(d Document) []Violation {
 	all := s.newChecker(maxAllSteps + stepsPerKey*(len(d.Keys)+len(d.EmptyMaps)))
 	root, out := all.assemble(d)
@@ -266,8 +266,8 @@ func (v *value) insertEmptyMap(path []string) {
 	}
 }
 
-// collectData converts v and its nested maps to Go maps, and stores each result in value.data. It skips maps that are only partly
-// known. The JSON Schema keywords "enum" and "const" need these Go maps.
+// collectData sets v.data to a Go map of v's children, and does the same for nested maps. The JSON Schema keywords "enum" and "const"
+// need this form. A map is skipped unless all its keys and values are known.
 func (v *value) collectData() {
 	if v.kind != allKeys {
 		return

@@ -29,8 +29,9 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// Check the value, and let the result replace f, any error in the key's name. But keep f if the value check fails with
-		// "expected a map". The real cause may then be a typo in the name.
+		// So far, f is the schema violation found in the key's name, if any. The result of checking the value normally replaces f.
+		// Exception: keep the name's violation if the value fails with "expected a map", because the real cause may be a typo in the
+		// name.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -66,8 +67,8 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate returns the JSON path that a key stands for, or nil if the schema allows no such path. For example, db/port can mean ["db",
-// "port"] or ["db/port"]. The second result is the first rejection of a path, even on success.
+// locate returns the JSON path that a key stands for, or nil if the schema allows none. For db/port, the candidates are ["db", "port"]
+// and ["db/port"]. The second result explains the first rejected candidate, even if a later one fits.
 //
 // locate ignores the key's value. Otherwise, an invalid port could escape validation by taking the path ["db/port"].
 func (c *checker) locate(name string) ([]string, *failure) {
@@ -86,11 +87,11 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	return path, first
 }
 
-// locateBelow converts the remaining parts of a key to JSON property names, and appends them to parent. It tries several
-// interpretations, because "a/b" can be one name or two.
+// locateBelow converts the remaining parts of a key to JSON property names, and appends them to parent. It tries several splits,
+// because "a/b" can be one name or two.
 //
-// If "confirmed" is true, the result is final, for example because the schema declares one of the names. The caller must then try no
-// other interpretation, which could hide a typo.
+// If "confirmed" is true, the caller must not try another split, because that could hide a typo. This is the case, for example, if the
+// schema declares one of the names.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true

@@ -36,7 +36,7 @@ type Schema struct {
 	// selectors contains the names of the properties that have "const" or "enum". The value of such a property can decide which
 	// alternative of a keyword like "oneOf" applies.
 	selectors map[string]bool
-	// slashNames is true if the schema declares a name with a slash.
+	// slashNames is true if a property name in the schema contains a slash, as in "a/b".
 	slashNames bool
 	// unevaluated is true if the schema contains unevaluatedProperties or unevaluatedItems.
 	unevaluated bool
@@ -59,7 +59,7 @@ func limitViolation(name string) *Violation {
 	return &Violation{name, RuleLimit, "less data, fewer levels or a simpler schema, because the check exceeds its limits"}
 }
 
-// CheckPut returns a violation if the key is invalid regardless of the other keys, otherwise nil.
+// CheckPut checks one key and its value against the schema, and returns the violation or nil. It skips rules that depend on other keys.
 func (s *Schema) CheckPut(name string, value []byte) *Violation {
 	_, violation := s.newChecker(maxSteps).put(name, string(value))
 	return violation
@@ -73,16 +73,16 @@ func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices
 func (s *Schema) CheckDelete(name string) *Violation {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)
-	// Allow the deletion unless the key is known to be required. In particular, allow it if the schema forbids the key, or if the
-	// validation has hit its step limit. Such a key could otherwise never be deleted.
+	// Refuse the deletion only if the key is known to be required. A key that the schema forbids, or whose validation hits the step
+	// limit, must remain deletable.
 	if len(path) == 0 || c.probe(path, &value{kind: absent}) == nil || c.exhausted() {
 		return nil
 	}
 	return &Violation{name, "required", expectedRequired}
 }
 
-// OptionalMap returns the nearest parent of a key that the schema allows to be absent, or "". For example, if the map "db/tls" is
-// optional, it is the result for "db/tls/cert".
+// OptionalMap returns the innermost optional map that contains the named key, or "". For example, it returns "db/tls" for "db/tls/cert"
+// if the schema allows "db/tls" to be absent.
 func (s *Schema) OptionalMap(name string) string {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)

@@ -50,7 +50,8 @@ func (n *node) allows(jsonType string) bool {
 	return n.types == nil || slices.Contains(n.types, jsonType)
 }
 
-// inPlace returns the subschemas that apply to the same value as n.
+// inPlace returns the subschemas of n that validate the value itself, and not its properties or elements. Examples are those under
+// "allOf", "not" and "if".
 func (n *node) inPlace() []*node {
 	out := slices.Concat(n.allOf, n.anyOf, n.oneOf, []*node{n.not, n.condition, n.then, n.otherwise})
 	for _, d := range n.dependencies {

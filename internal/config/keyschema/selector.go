@@ -12,8 +12,9 @@ import (
 // The functions in this file use selectors only to choose the types of keys for a strict schema. The whole document is checked
 // afterwards.
 
-// selectorsOf finds the keys in d whose value selects a branch of the schema, as in "db/kind" = "postgres". These are text keys whose
-// name, here "kind", has a "const" or "enum" rule. The result groups the keys by their parent, here "db/".
+// selectorsOf finds the keys in d whose value chooses between alternatives in the schema, such as "db/kind" = "postgres". A key
+// qualifies if its value is text, and the schema has a "const" or "enum" rule for its last name ("kind"). The result groups the keys by
+// parent ("db/").
 func (c *checker) selectorsOf(d Document) map[string]*value {
 	selectors := map[string]*value{}
 	if !c.schema.strict {

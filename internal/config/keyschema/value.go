@@ -25,7 +25,7 @@ const (
 
 // value is a part of a document.
 type value struct {
-	// asNumber is the text of the key parsed as a number, or nil if the text is not a number.
+	// asNumber is this value's text parsed as a number, or nil if the text is not a number.
 	asNumber *value
 	kind     kind
 	// notInteger is true if the number must not match the schema type "integer". Strict schemas set it for spellings such as 1e3 and
@@ -34,10 +34,11 @@ type value struct {
 	// selects is true if this value is a partial JSON object, built only to choose between schema alternatives such as those of
 	// "oneOf". The object has only the properties that decide this choice, for example "kind"; see [checker.selectorsOf].
 	selects bool
-	// declared is set once validation finds that the schema lists this value's name under "properties" or "required".
+	// declared is true if this value is a field of an object, and the schema lists the field under "properties" or "required". It is
+	// set during validation.
 	declared bool
-	// hasMapRules is true if the schema of this value has keywords for maps, such as "properties". describedAsMap is true in the same
-	// case, and also if the schema has the type "object".
+	// hasMapRules is true if the schema of this value has keywords for maps, such as "properties". describedAsMap is true if the schema
+	// has such keywords or the type "object".
 	describedAsMap, hasMapRules bool
 	name                        string
 	parent                      *value

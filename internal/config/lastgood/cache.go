@@ -37,14 +37,15 @@ type Options struct {
 	Subject string
 	// Cluster is the cluster ID, if the caller already knows it. If it is 0, the cache identifies the cluster by its endpoints.
 	Cluster kv.ClusterID
-	// Wait is the timeout for the first read from the cluster; see [Cache.Limit]. 0 means none, which suits a store that has its own
-	// timeouts.
+	// Wait is the timeout for the first read from the cluster; see [Cache.Limit]. 0 disables this timeout. Use 0 if the store has its
+	// own timeouts.
 	Wait time.Duration
 	// Report receives messages for the operator, but not the same message twice in a row.
 	Report func(message string)
 }
 
-// Cache stores the last accepted keys in one file. Its methods are safe for concurrent use. A nil Cache saves nothing and has no values.
+// Cache stores the last configuration that the application has accepted, in one local file. Its methods are safe for concurrent use. A
+// nil Cache saves nothing and has no values.
 type Cache struct {
 	options Options
 	store   kv.KV
@@ -172,11 +173,11 @@ func sameReads(a, b []keymirror.Read) bool {
 	return maps.Equal(set(a), set(b))
 }
 
-// Fallback tries the cached configuration after an application has failed to start. It passes that configuration to the callback, which
-// must validate it as usual.
+// Fallback tries the cached configuration after an application's start has failed with the given error. The callback receives that
+// configuration, and must validate it as usual.
 //
-// The result is nil if the callback succeeds. If the cluster denies access to the configuration, the result is that denial. Otherwise,
-// it is the error of the failed start (cause).
+// Fallback returns nil if the callback succeeds. It returns the cluster's error if the cluster denies access to the configuration. In
+// all other cases, it returns the given error.
 func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
 	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
 		return cause

@@ -24,7 +24,7 @@ type content struct {
 	keymirror.Record
 	Subject   string
 	Endpoints []string
-	// Credential identifies the credential that has read the keys. It is empty if that is unknown.
+	// Credential identifies the client credential that was used to read the cached keys from the cluster. It is empty if unknown.
 	Credential string `json:",omitempty"`
 	// Erased is true if the cached keys were deleted because the cluster has denied access to them. The other fields are then empty.
 	Erased bool
@@ -71,8 +71,8 @@ func locate(path string) (string, fs.FileInfo, error) {
 	defer f.Close()
 	start, err := io.ReadAll(io.LimitReader(f, int64(len(magic))))
 	if err == nil && !strings.HasPrefix(magic, string(start)) {
-		// Accept a file that contains only zeros, which a power failure can leave. Check the whole file, because other files,
-		// such as disk images, also start with zeros.
+		// A power failure can leave a cache file filled with zeros, so accept such a file. Checking only its start is not enough:
+		// unrelated files, such as disk images, also start with zeros.
 		rest, _ := io.ReadAll(io.LimitReader(f, 16<<20))
 		if int64(bytes.Count(append(start, rest...), []byte{0})) != info.Size() {
 			err = errOtherFile

@@ -19,8 +19,8 @@ type remote interface {
 	CredentialID() string
 }
 
-// unsavedDenial wraps a "permission denied" error that must not erase the local configuration cache, because the cache contains none of
-// the denied keys. The error is handled like an invalid configuration.
+// unsavedDenial wraps a "permission denied" error for keys that are not in the local configuration cache. Other denials erase the
+// cache. This one keeps the cache, and is handled like an invalid configuration.
 type unsavedDenial struct{ error }
 
 func (e unsavedDenial) Unwrap() error { return e.error }
@@ -30,8 +30,8 @@ func isDenial(err error) bool {
 	return denied && !errors.As(err, new(unsavedDenial))
 }
 
-// permitsSaved reports whether this client may still read all keys in the cache file. The answer must come from the same cluster as the
-// cached keys.
+// permitsSaved asks the cluster whether this client may still read all keys in the cache file. It returns false if the keys were cached
+// from a different cluster.
 func (c *Cache) permitsSaved() bool {
 	saved, err := readFile(c.options.Path)
 	if err != nil {
@@ -57,8 +57,8 @@ func (c *Cache) credential() string {
 // Review erases the cache if the cluster has revoked this client's access to the cached keys. Call it with the data (or nil) and the
 // error of each read and watch.
 //
-// Only the cluster and credential that filled the cache count. If another cluster denies access or returns no keys, Review keeps the
-// cache and returns a [kv.Unavailable] error.
+// The denial must come from the cluster that filled the cache, for the same credential. If another cluster denies access or returns no
+// keys, Review keeps the cache and returns a [kv.Unavailable] error.
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	if c != nil && s != nil {
 		c.mu.Lock()
@@ -136,8 +136,8 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether cached keys have disappeared from the cluster. It returns true if a key or prefix has data in the cache
-// ("saved"), but is now listed as having none ("empty").
+// lacksSaved reports whether cached keys have disappeared from the cluster. The first argument lists the reads that now find no keys.
+// The result is true if the cache (saved) has keys for one of these reads.
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

@@ -44,9 +44,9 @@ type Loop struct {
 	// Quiet, MaxQuiet and Spread delay the next read after a change. The loop waits until no key has changed for Quiet, but at most for
 	// MaxQuiet. It then waits for a further random time of up to Spread.
 	Quiet, MaxQuiet, Spread time.Duration
-	// Settle is how long the application must run with a new configuration before that configuration counts as good. After this time,
-	// the loop calls Ready() to check the application. On success, it passes the configuration to Good(), or nil if the configuration
-	// has not changed.
+	// Settle is the trial period for a new configuration. After the application has run with it for this long, the loop calls Ready to
+	// check the application. If Ready succeeds, the loop calls Good with the configuration. The argument of Good is nil if the
+	// configuration has not changed.
 	Settle time.Duration
 	Ready  func(context.Context) error
 	Good   func(*keymirror.Snapshot)
@@ -139,8 +139,8 @@ func (l *Loop) Record(r Result) {
 	if r.Keys != nil {
 		l.noteCluster(r.Keys)
 	}
-	// Do not advance l.revision if this attempt has only read the same configuration again. The cluster is told that the application
-	// has accepted or rejected this revision.
+	// l.revision is reported to the cluster as the revision that the application has accepted or rejected. Leave it unchanged if this
+	// reload has only read the same configuration again.
 	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) {
 		denied := deniedState(r.Keys)
 		if r.Reason == "" || denied == 0 || denied != l.denied {
@@ -169,8 +169,8 @@ func (l *Loop) Record(r Result) {
 	if r.Reason == "" {
 		l.accepted = reads
 	} else {
-		// This attempt has failed, so it may not have read all keys that it needs. A template, for example, stops at its first error.
-		// So also report the keys of the last successful attempt.
+		// The application reports to the cluster which keys it reads. This reload has failed, so its list of keys may be incomplete: a
+		// template, for example, stops at its first error. So add the keys that the last successful reload has read.
 		reads = slices.Concat(reads, l.accepted)
 	}
 	l.prefixes, l.keys = spansOf(reads)
@@ -204,8 +204,8 @@ func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	}
 }
 
-// deniedState returns 0 unless a read in s has failed with "permission denied". In that case it returns a checksum of the revisions of
-// the readable keys. [Loop.Record] compares these checksums to see whether any key has changed between two retries.
+// deniedState lets [Loop.Record] see whether any key has changed between two attempts that failed with "permission denied". It returns
+// a checksum of the revisions of the readable keys in s. If no read in s was denied, it returns 0.
 func deniedState(s *keymirror.Snapshot) kv.Revision {
 	reads, sum := s.Record().Reads, kv.Revision(1)
 	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {
@@ -230,8 +230,8 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// AlsoReads tells the cluster that the application also uses the keys that were read through s. These extra keys are reported until the
-// application accepts its next configuration.
+// AlsoReads extends the report that tells the cluster which keys the application uses. It adds the keys that were read through s. They
+// stay in the report until the application accepts its next configuration.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.prefixes, l.keys = spansOf(l.accepted)

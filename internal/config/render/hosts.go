@@ -18,8 +18,8 @@ const (
 
 // hostCache contains the addresses of host names.
 type hostCache struct {
-	// The map used contains the hosts that the template has looked up in its current execution. The map earlier contains the hosts of
-	// previous executions, back to the last successful one.
+	// Both maps cache DNS results by host name. The map "used" has the lookups of the template's current execution. The map "earlier"
+	// has those of previous executions, back to the last successful one.
 	used, earlier map[string]host
 	// resolve replaces the resolver of the system in tests.
 	resolve func(ctx context.Context, network, name string) ([]netip.Addr, error)

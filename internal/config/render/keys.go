@@ -168,7 +168,7 @@ func explode(pairs []*pair) (map[string]any, error) {
 
 var errValueAndMap = errors.New("a name cannot have both a value and further levels")
 
-// explodeMap converts names with slashes to nested maps.
+// explodeMap splits the keys of a map at slashes, and returns nested maps. For example, {"a/b": 1} becomes {"a": {"b": 1}}.
 func explodeMap(flat map[string]any) (map[string]any, error) {
 	root := map[string]any{}
 	for _, path := range sortedNames(flat) { // a name precedes the names below it

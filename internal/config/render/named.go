@@ -13,8 +13,8 @@ import (
 // constant matches a string literal in a template action, in the form in which the template parser prints the action.
 var constant = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|` + "`[^`]*`")
 
-// maxNamed limits how many key names [Template.ReadNamed] guesses and reads. The limit is needed because this process sends the cluster
-// a list of all keys that it reads, and that list has a maximum size.
+// maxNamed limits how many of a template's string constants [Template.ReadNamed] tries to read as keys. This process reports all keys
+// that it reads to the cluster, and that report has a maximum size.
 const maxNamed = 100
 
 // ReadNamed guesses which keys the template needs, and reads them from s. It tries each string constant of the template as a key and as

@@ -49,7 +49,8 @@ type Template struct {
 	failed   bool // true if the last call of Render has failed
 	warnings []string
 
-	// These fields keep the template's previous output, and the time that the template function "timestamp" has used for it.
+	// "last" is the template's previous output. "now" is the time that the template function "timestamp" uses. This time advances only
+	// when the output changes for another reason.
 	last []byte
 	now  time.Time
 }
@@ -81,8 +82,8 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 
 // Render executes the template with the keys in s.
 //
-// The template function "timestamp" returns the time at which the rest of the output last changed. With the current time, each output
-// would differ, and the application would reload it needlessly.
+// The template function "timestamp" advances only when something else in the output changes. If it always returned the current time,
+// every output would differ, and the application would reload needlessly.
 func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, error) {
 	if t.now.IsZero() {
 		t.now = time.Now()
@@ -112,7 +113,8 @@ const noValue = "<no value>"
 // Warnings returns messages that explain why the last rendered output may be incomplete. Only the first few such messages are kept.
 func (t *Template) Warnings() []string { return t.warnings }
 
-// UsesDNS reports whether the last output contains addresses of host names. They can change without a change of the keys.
+// UsesDNS reports whether the template resolved host names when it was last rendered. If so, its output can change even though no key
+// has changed.
 func (t *Template) UsesDNS() bool { return len(t.hosts.used) > 0 }
 
 // execution is the state of one execution of a template.

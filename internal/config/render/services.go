@@ -15,7 +15,7 @@ import (
 
 // instance is a service instance, as the template function "service" returns it.
 type instance struct {
-	// Node exists for compatibility with Consul; Concord has no such nodes. It contains the ID of the service instance, limited to the
+	// Node exists for compatibility with Consul, where it names a machine. Here it is the ID of the service instance, restricted to the
 	// characters that proxies accept in a server name.
 	Node, NodeID, NodeAddress string
 	ServiceMeta               map[string]string

@@ -162,7 +162,8 @@ var names = map[string]term{
 	}, kind: textKind, cost: 5},
 }
 
-// name compiles an identifier: a predefined one, such as key, or the name of a JSON field.
+// name compiles an identifier in a filter expression. Some identifiers are predefined, such as "key" and "value". Any other one refers
+// to a field of the JSON value.
 func (c *compiler) name(n *ast.IdentifierNode) term {
 	f := c.filter
 	f.usesValue = f.usesValue || n.Value == "raw" || n.Value == "value"

@@ -53,11 +53,11 @@ var (
 	ErrTooExpensive = errors.New("the value is too large for this filter")
 )
 
-// Filter is a compiled expression. It is safe for concurrent use.
+// Filter is a compiled filter expression, which selects key-value pairs. It is safe for concurrent use.
 type Filter struct {
 	source    string
 	condition term
-	// fields contains the names of the top-level JSON fields that the expression reads.
+	// fields lists the top-level fields that the filter expression reads from a key's JSON value.
 	fields []string
 	// usesValue is false if the expression uses only the key and its revisions.
 	usesValue bool
@@ -73,7 +73,7 @@ type Filter struct {
 // String returns the expression.
 func (f *Filter) String() string { return f.source }
 
-// Bytes returns the approximate memory of the filter.
+// Bytes estimates how many bytes of memory f occupies.
 func (f *Filter) Bytes() int64 { return f.bytes }
 
 // UsesValue reports whether the result depends on the value of a key. Otherwise

@@ -76,8 +76,8 @@ func decode(data []byte) (_ any, ok bool) {
 	return normalize(v), true
 }
 
-// normalize converts a [json.Number] to a number. It does not change elements of lists and
-// objects, which are normalized when they are read.
+// normalize converts a [json.Number], which is text, to a numeric Go value. It returns all other values unchanged. The elements of
+// lists and objects are normalized later, when they are read.
 func normalize(v any) any {
 	if n, ok := v.(json.Number); ok {
 		return toNumber(string(n))
@@ -85,8 +85,8 @@ func normalize(v any) any {
 	return v
 }
 
-// normalize calls the function [normalize], and subtracts the cost of parsing a number from the
-// time budget. The cost matters because an expression can parse the same number many times.
+// normalize wraps the package-level function [normalize]. If v is a number, it charges the time for parsing v to the filter's budget,
+// because a filter expression can parse the same number many times.
 func (r *run) normalize(v any) any {
 	if n, ok := v.(json.Number); ok {
 		r.spend(int64(len(n)) / 16)
@@ -97,8 +97,8 @@ func (r *run) normalize(v any) any {
 // maxDigits is the maximum number of characters of a 64-bit integer in decimal notation.
 const maxDigits = 20
 
-// toNumber converts a JSON number to an int64, to a uint64 if it is larger, and otherwise to the
-// nearest float64.
+// toNumber converts a JSON number to an int64 if possible, or else to a uint64. If neither can hold the number, it returns the nearest
+// float64.
 func toNumber(text string) any {
 	if len(text) <= maxDigits { // the errors of package strconv contain a copy of the text
 		if i, err := strconv.ParseInt(text, 10, 64); err == nil {

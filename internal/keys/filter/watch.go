@@ -11,7 +11,7 @@ import (
 type Selection struct {
 	// Where selects keys; nil selects all keys.
 	Where *Filter
-	// If Changed is true, puts that do not change the value are not selected.
+	// Changed makes the watch skip puts that write the same value again.
 	Changed bool
 }
 

@@ -163,8 +163,8 @@ func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	return nil
 }
 
-// difference reports whether k, a key read from the store, is new or has changed compared with the local copy. It returns 0 if the copy
-// of k is up to date.
+// difference compares k, a key read from the store, with the local copy. The result says whether k is new or changed. It is 0 if the
+// copy of k is up to date.
 func (f *follower) difference(k *kv.KeyValue) kv.Match {
 	switch exists, same := f.copy.Compare(k); {
 	case same:

@@ -45,7 +45,7 @@ func (s span) keys() kv.Range {
 }
 
 const (
-	// MaxSpans is the maximum number of keys and prefixes in a [Snapshot]. Each needs a watch.
+	// MaxSpans limits how many single keys and whole prefixes a [Snapshot] can track, because each needs its own watch.
 	MaxSpans = 1000
 	// failurePause is the time between two attempts after an error that an operator must correct, such as a missing permission.
 	failurePause = time.Second
@@ -57,12 +57,12 @@ const (
 var errTooManySpans = kv.Errorf(kv.InvalidArgument,
 	"more than %d single keys and prefixes are read; read their common prefix first", MaxSpans)
 
-// NewTracker returns a tracker, which the caller must close.
+// NewTracker returns a [Tracker] that reads keys from s and detects their changes. The caller must close it.
 func NewTracker(s Source) *Tracker {
 	return &Tracker{source: s, changed: make(chan struct{}, 1), followers: map[span]context.CancelFunc{}}
 }
 
-// Changed returns a channel that receives a value when the result of [Tracker.Read] may have changed since its last call.
+// Changed returns a channel that signals when to call [Tracker.Read] again, because the data may have changed since the last Read.
 func (t *Tracker) Changed() <-chan struct{} { return t.changed }
 
 // SetChanged signals the channel of [Tracker.Changed], unless a signal is already pending. It is safe for concurrent use.
@@ -196,13 +196,14 @@ func NewSnapshot(s pager.Reader) *Snapshot {
 // ClusterID returns the ID of the cluster from which the keys were read. It is 0 before the first read, and for an embedded member.
 func (s *Snapshot) ClusterID() kv.ClusterID { return s.cluster }
 
-// Revision returns the revision of the keys, or 0 before the first read.
+// Revision returns the store revision that this copy of the keys reflects. It is 0 until the keys have been read for the first time.
 func (s *Snapshot) Revision() kv.Revision { return s.revision }
 
 // Failed reports whether a read has failed for a reason other than a missing permission.
 func (s *Snapshot) Failed() bool { return s.failed }
 
-// FirstKey returns the first key or prefix that was read successfully. The caller is therefore known to have read permission for it.
+// FirstKey returns the first key or prefix that s has read successfully. Use it if you need a key that this client is known to have
+// read permission for.
 func (s *Snapshot) FirstKey() []byte { return s.first }
 
 // Key reads a single key. The result has one element, or none if the key does not exist.
@@ -257,7 +258,8 @@ func (s *Snapshot) add(sp span, keys []kv.KeyValue) {
 	}
 }
 
-// within returns the part of the sorted keys that is in the span.
+// within returns the elements of keys that s covers: the key s.key, or all keys with this prefix if s.prefix is true. keys must be
+// sorted.
 func (s span) within(keys []kv.KeyValue) []kv.KeyValue {
 	first, _ := slices.BinarySearchFunc(keys, s.key, func(k kv.KeyValue, key string) int { return strings.Compare(string(k.Key), key) })
 	end := first

@@ -11,8 +11,8 @@ import (
 // [kv.Author.Continues]. It is safe for concurrent use.
 type Writer struct {
 	store kv.KV
-	// This channel holds the revision of the Writer's first write, or 0 before that write. It also acts as a lock: the channel is empty
-	// during the first write, so other transactions must wait.
+	// The channel "first" holds one value: the revision of the Writer's first write, or 0 if there was none yet. The first write takes
+	// the value out until it has finished, so other transactions wait for it.
 	first chan kv.Revision
 }
 

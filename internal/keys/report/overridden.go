@@ -14,7 +14,8 @@ import (
 // A suffix is used instead of a new field, because Concord 0.4.0 rejects or drops unknown fields.
 const overriddenSuffix = "\x00overridden"
 
-// maxOverriddenBytes limits the result of [MarkOverridden], encoded as JSON. It is half of the maximum size of a [kv.ConfigReader].
+// maxOverriddenBytes limits the JSON size of the list of overridden keys that [MarkOverridden] returns. The list may fill half of an
+// application's status report ([kv.ConfigReader]).
 const maxOverriddenBytes = 8 << 10
 
 // MarkOverridden encodes the names of overridden keys for [kv.ConfigReader.Keys]. A key is overridden if an application reads it, but
@@ -37,8 +38,8 @@ func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	return marked
 }
 
-// Overridden returns the configuration keys that had no effect on the application r at r.Revision, because it used the values of other
-// keys instead.
+// Overridden returns the configuration keys that an application ignored because other keys took precedence. r describes how that
+// application read the configuration at r.Revision.
 func Overridden(r *kv.ConfigReader) map[string]bool {
 	keys := map[string]bool{}
 	for _, element := range r.Keys {

@@ -92,8 +92,8 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 
 // Close stops the Reporter, and deletes the application's configuration status from the cluster.
 //
-// Pass true if the application exits with an error. If the status says "configuration rejected", it then stays visible until it
-// expires.
+// Set failed if the application exits with an error. A status that reports a rejected configuration is then not deleted, and stays
+// visible until it expires.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
 		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })

@@ -68,8 +68,8 @@ func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (
 		if Throttled(ctx) != nil {
 			break
 		}
-		// The server no longer rejects calls for their rate, so let them run in parallel again. If they kept running one at a time,
-		// their timeouts would add up during an outage.
+		// The server has stopped rate-limiting the calls, so let them run in parallel again. If they kept running one at a time, their
+		// timeouts would add up during an outage.
 		<-p.turn
 	}
 	defer func() { <-p.turn }()

@@ -100,7 +100,7 @@ func Do(ctx context.Context, pause Backoff, f func() error) error {
 	}
 }
 
-// WithGrace returns a context that ends when the duration grace has passed after the end of ctx.
+// WithGrace returns a context that outlives ctx by the duration grace.
 func WithGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
 	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {

@@ -48,8 +48,9 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				// A required key may be deleted only together with a whole subtree. That subtree is an optional parent, such as db/ for
-				// db/port. Without an optional parent, it is everything under the schema's prefix.
+				// A key that the schema requires may be deleted only together with its whole subtree. For example, if db/ is optional,
+				// db/port may be deleted with all of db/. If no parent is optional, the subtree is everything under the schema's
+				// prefix.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
@@ -63,11 +64,10 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether a key may be missing from s although the schema requires it. For example, "db/port" may be missing in
-// three cases:
+// doesWithout reports whether s is valid without a key that the schema requires. For example, "db/port" may be missing in three cases:
 //
-// (1) There are keys under "db/port/" instead. (2) The single key "db" has replaced all keys under "db/". (3) The second argument
-// declares "db/" optional, and no key has this prefix.
+// (1) There are keys under "db/port/". (2) The key "db" exists, and there are no keys under "db/". (3) The argument "optional" is
+// "db/", and there are no keys under "db/".
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)

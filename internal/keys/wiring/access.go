@@ -28,8 +28,8 @@ type Access interface {
 // all credentials that they have created.
 type Offboarding struct {
 	Who string
-	// Keep lists credentials that must not be revoked. KeepBefore, if set, also keeps all credentials that were last changed before
-	// that time. Keeping a credential also keeps all credentials that its holder has created with it.
+	// Keep lists credentials that must not be revoked. KeepBefore, if set, also keeps those that were last changed before that time.
+	// Credentials that were created using a kept credential are kept too.
 	Keep       []string
 	KeepBefore time.Time
 	DryRun     bool

@@ -20,8 +20,8 @@ type Probe struct {
 
 type probeKey struct{}
 
-// probeTimeout limits the special read that finds the member behind a wrapped store; see [Probe]. The member normally answers at once.
-// But if a wrapper rewrites the key, the member treats the probe as a normal read, which blocks while there is no leader.
+// probeTimeout is the timeout of the read in sendProbe; see [Probe]. The member normally recognizes the probe's key and answers at
+// once. But if a wrapper around the store rewrites the key, the member executes a normal read, which blocks while there is no leader.
 const probeTimeout = time.Second
 
 // sendProbe finds the member behind a wrapped store, by sending a special read through the wrappers; see [Probe]. It returns nil if no

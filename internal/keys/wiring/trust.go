@@ -16,7 +16,7 @@ type Trust interface {
 	// ReadTrust returns the trusted JWT issuers and their login rules. The read is linearizable. The caller must not modify the
 	// returned rules.
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
-	// CountLogins maps the name of each rule to the number of current logins that have matched it.
+	// CountLogins returns how many current JWT logins have matched each login rule, by rule name.
 	CountLogins() map[string]int
 	// Offboarded reports whether the named caller's access was revoked at or after the time at which its JWT was issued. See
 	// [Offboarding] and [trust.Login.IssuedAt].

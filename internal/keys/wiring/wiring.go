@@ -29,8 +29,8 @@ type Member struct {
 	// Readers records which configuration each client application uses. It is nil if the store is not a cluster member, or if a wrapper
 	// rewrites the keys or values of requests.
 	Readers kv.ReaderRegistry
-	// Hidden lists the capabilities that are lost because the store is a wrapper around the member. Each element is the name of a nil
-	// field in Capabilities.
+	// Hidden names the fields of Capabilities that are nil only because the store is a wrapper around the member, and not the member
+	// itself.
 	Hidden []string
 }
 
@@ -47,14 +47,14 @@ type Handle struct {
 	source Source
 }
 
-// NewHandle returns a Handle through which [Find] reaches the cluster member "source". The store "owner" must embed the Handle, and
-// must be a pointer. It must pass keys and values to the member unchanged.
+// NewHandle returns a Handle with which [Find] gets from a store (owner) to the cluster member behind it (source). The store must be a
+// pointer, embed the Handle, and pass keys and values to the member unchanged.
 func NewHandle(owner kv.Store, source Source) Handle { return Handle{owner: owner, source: source} }
 
 func (h Handle) wiringHandle() Handle { return h }
 
-// offeredBy returns the member behind the store, or nil if the store has no [Handle] of its own. For a wrapper that only embeds another
-// store, the result is nil, because the wrapper may rewrite the keys of requests.
+// offeredBy returns the member that provides the store, or nil if the store has no [Handle]. A Handle that a wrapper inherits by
+// embedding another store does not count, because the wrapper may rewrite the keys of requests.
 func offeredBy(store kv.Store) *Member {
 	holder, ok := store.(interface{ wiringHandle() Handle })
 	if !ok {
@@ -113,7 +113,7 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 
 // hiddenFields returns the names of the capabilities that are set in the first argument, but nil in the second.
 func hiddenFields(all, available kv.Capabilities) (names []string) {
-	// Never report these three capabilities as hidden. Clients notice no difference if they are missing.
+	// Leave these three capabilities out of the result, because clients notice no difference if they are missing.
 	all.Owner = nil
 	all.CallbackWatcher = nil
 	all.KeepAliveMany = nil

@@ -1,4 +1,4 @@
-// Package applyrecord defines the records in which 'concord apply' lists the keys that a configuration owns.
+// Package applyrecord defines how 'concord apply' records which keys belong to each applied configuration.
 package applyrecord
 
 import (
@@ -13,9 +13,8 @@ import (
 // name.
 const Prefix = kv.ReservedPrefix + "apply/"
 
-// Scopes returns the prefixes under which 'concord apply' may have recorded that it manages the given key. For "a/b/c", these are
-// [Prefix], Prefix+"a/" and Prefix+"a/b/". The first covers all records. The narrower ones are for callers that lack the permission to
-// read the first.
+// Scopes returns the prefixes to search to learn whether 'concord apply' manages the given key. For "a/b/c", these are [Prefix],
+// Prefix+"a/" and Prefix+"a/b/". Searching Prefix alone is enough. The longer prefixes are for callers that may not read all of Prefix.
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
 	for i := range len(key) {
@@ -48,8 +47,8 @@ type Entry struct {
 	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in bytes. It is nil if the length is
 	// unknown.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
-	// Released is true if this configuration has dropped the key, but another configuration still contains it. The entry is kept in
-	// case the other configuration deletes the key later. The entry's revisions then show whether a client has changed the key in the
+	// Released is true if this configuration has dropped the key, but another configuration still contains the key. That configuration
+	// may delete the key later. This Entry is kept so that its revisions can then show whether a client has changed the key in the
 	// meantime.
 	Released bool `json:"released,omitempty"`
 }
@@ -59,8 +58,8 @@ type record struct {
 	Keys []Entry `json:"keys"`
 }
 
-// Decode parses k.Value, which lists the keys that 'concord apply' manages for one configuration. A stored revision of 0 stands for
-// k.ModRevision, and is returned as that revision.
+// Decode parses k.Value, which lists the keys that 'concord apply' manages for one configuration. Each entry has the revisions at which
+// its key was created and changed. Decode replaces a revision of 0 with k.ModRevision.
 func Decode(k *kv.KeyValue) ([]Entry, error) {
 	var stored record
 	if err := json.Unmarshal(k.Value, &stored); err != nil {
@@ -72,7 +71,8 @@ func Decode(k *kv.KeyValue) ([]Entry, error) {
 	return stored.Keys, nil
 }
 
-// Op returns a put that saves the list of a configuration's keys (entries) under the given key. For an empty list, it returns a delete.
+// Op returns the operation that records which keys a configuration of 'concord apply' owns. The operation stores entries as JSON at
+// key, or deletes key if entries is empty.
 func Op(key []byte, entries []Entry) kv.Op {
 	if len(entries) == 0 {
 		return kv.Op{Kind: kv.OpDelete, Key: key}

@@ -28,8 +28,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	case inQueue(key, k):
 		return kv.ClassQueue
 	case strings.HasSuffix(key, lockkey.LastRun):
-		// Classify the key by its name only, and ignore its TTL. This matches the client libraries, which cannot see TTLs in watch
-		// events.
+		// The suffix alone makes this a lock key, whether or not the key has a TTL. The client libraries use the same rule, because
+		// watch events do not show them the TTL.
 		return kv.ClassLock
 	}
 	if _, ok := lockkey.Name(k.Key, k.Lease); ok {

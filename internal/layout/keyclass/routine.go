@@ -51,8 +51,8 @@ func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 
 // routineOfService implements [Routine] for the service registry: it decides whether a key change was made automatically.
 //
-// Changes of health states and of records about failed instances always count as automatic. Changes of other keys never do if the key
-// has no lease. A person usually writes such keys, for example to disable an instance.
+// Changes of health states and of records about failed instances count as automatic. A change of any other key without a lease counts
+// as manual, because people usually write such keys, for example to disable an instance.
 func routineOfService(before, after *kv.KeyValue) Condition {
 	switch kind, _ := servicekey.Parse(string(cmp.Or(after, before).Key)); {
 	case kind == servicekey.Health || kind == servicekey.Retained || kind == servicekey.Crash:
@@ -65,8 +65,9 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 	return Always
 }
 
-// routineOfQueue implements [Routine] for work queues: it tells automatic changes by workers from manual changes. A worker changes a
-// job only together with its claim, the key that locks the job. A change to a permanently failed job (dead letter) is always manual.
+// routineOfQueue implements [Routine] for work queues: changes by workers are routine, and manual changes are not. A worker's change of
+// a job is recognized because it also changes the job's claim, the key that locks the job. A change of a permanently failed job (dead
+// letter) is never routine.
 func routineOfQueue(before, after *kv.KeyValue) Condition {
 	switch dir, name := path.Split(string(before.Key)); {
 	case strings.HasSuffix(dir, queuekey.Jobs) && after == nil:

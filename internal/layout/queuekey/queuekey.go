@@ -59,7 +59,8 @@ func TimeOf(entry string) time.Time {
 	return time.Unix(0, int64(nanos)).UTC()
 }
 
-// IsEntry reports whether text has the form TIME-ID-DELIVERIES, with which the key of a job ends.
+// IsEntry reports whether text is valid as the last path element of a queue job's key. The format is TIME-ID-DELIVERIES, where TIME has
+// 16 hex digits and DELIVERIES is a decimal count.
 func IsEntry(text string) bool {
 	parts := strings.Split(text, "-")
 	if len(parts) != 3 || len(parts[0]) != 16 || strings.Contains(parts[1], "/") {

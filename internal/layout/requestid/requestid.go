@@ -1,4 +1,4 @@
-// Package requestid defines the request IDs that are used for a single request and its retries, such as an HTTP request with an
+// Package requestid defines one-off request IDs. Each identifies one request and its retries, for example an HTTP request with an
 // idempotency key.
 package requestid
 

@@ -17,8 +17,8 @@ import (
 // the [Mode], followed by the document.
 const Prefix = kv.ReservedPrefix + "schemas/"
 
-// AuditNote is a suffix for the audit record of a schema change. It tells the reader that the change can also be found in the key
-// history.
+// AuditNote is appended to the text of a schema change in the audit log. It tells users that the history of the keys also shows this
+// change.
 const AuditNote = "(see the history)"
 
 // Is reports whether key has the Prefix.
@@ -40,7 +40,7 @@ func Mode(s *kv.Schema) string {
 	return "enforce"
 }
 
-// Op returns the write that sets s, or removes the schema if the document is empty.
+// Op returns the operation that stores the schema s. If s.Document is empty, the operation deletes the schema instead.
 func Op(s *kv.Schema) kv.Op {
 	if s.Document == "" {
 		return kv.Op{Kind: kv.OpDelete, Key: []byte(Prefix + s.Prefix)}
@@ -58,10 +58,9 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits checks the keys under a prefix that has a strict schema. Configuration keys must have no lease or TTL.
-//
-// Each write scans all keys under such a prefix, including the keys of locks and jobs. So the number and the total size of all these
-// keys are limited.
+// CheckLimits checks two rules for the keys under a prefix that has a strict schema. First, configuration keys must have no lease or
+// TTL. Second, the number and the total size of the keys are limited, because each write scans them all. Keys of locks and jobs count
+// towards these limits too.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {

@@ -19,7 +19,7 @@ const maxCrashReason, maxCrashOutput = 200, 1000
 
 // CrashValue is stored as JSON in a [Crash] key.
 type CrashValue struct {
-	// Instance is the registration of the service instance, as it was stored before the crash.
+	// Instance is a copy of the registration that the service instance had before it crashed.
 	Instance json.RawMessage `json:"instance"`
 	// Since is the start of the failure, in Unix milliseconds.
 	Since  int64  `json:"since"`

@@ -58,7 +58,7 @@ func (h HealthValue) During(m MaintenanceValue) HealthValue {
 // MaxReason is the maximum size in bytes of the reason for which an instance is disabled.
 const MaxReason = 500
 
-// MaintenanceValue is stored as JSON in a [Maintenance] key.
+// MaintenanceValue says why a service instance is disabled. It is stored as JSON in the instance's [Maintenance] key.
 type MaintenanceValue struct {
 	Reason string `json:"reason,omitempty"`
 }

@@ -36,9 +36,8 @@ const (
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
-	// These key suffixes end with "/health" for compatibility with clients of Concord's first release. Such a client reads
-	// "web1/crash/health" as the health of a service instance "web1/crash". That instance does not exist, so the client ignores the
-	// key.
+	// These suffixes end with "/health" so that clients of Concord's first release ignore the keys. Such a client takes
+	// "web1/crash/health" for the health of a service instance "web1/crash", which does not exist.
 	maintenanceSuffix = "/maintenance" + healthSuffix
 	crashSuffix       = "/crash" + healthSuffix
 	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.
@@ -69,7 +68,7 @@ func (r Ref) RetainedKey() []byte { return append(r.InstanceKey(), retainedSuffi
 // MaintenanceKey returns the key that marks a service instance as disabled. The key exists only while the instance is disabled.
 func (r Ref) MaintenanceKey() []byte { return append(r.InstanceKey(), maintenanceSuffix...) }
 
-// CrashKey returns the key that exists for some time after the instance has crashed.
+// CrashKey returns the key that records a crash of the service instance r. The key exists for a limited time after the crash.
 func (r Ref) CrashKey() []byte { return append(r.InstanceKey(), crashSuffix...) }
 
 // CheckKey returns the key of the health check of the instance.

@@ -52,8 +52,8 @@ func Account(name string) string {
 	return name
 }
 
-// Identity returns "oidc:ISSUER:SUBJECT" for the name of an externally authenticated caller, and otherwise "". Unlike the email address,
-// this identity never changes.
+// Identity extracts "oidc:ISSUER:SUBJECT" from the name of an externally authenticated caller. This part of the name never changes,
+// whereas the caller's email address can. For other names, Identity returns "".
 func Identity(name string) (identity string) {
 	if strings.HasPrefix(name, NamePrefix) {
 		identity, _, _ = strings.Cut(name, " ")
@@ -96,13 +96,14 @@ func AuthorName(c *kv.Caller) string {
 	return c.User
 }
 
-// LoginID returns the ID of the token of an external login. ok is false for any other text.
+// LoginID returns the ID of a token that a client received by logging in through an external identity provider. ok is false if the
+// token does not start with [TokenPrefix].
 func LoginID(token string) (id kv.TokenID, ok bool) {
 	return sha256.Sum256([]byte(token)), strings.HasPrefix(token, TokenPrefix)
 }
 
-// IsSecret reports whether text has the form of an access token, of the token of an external login, or of a JWT. Such a text must not
-// appear in any message.
+// IsSecret reports whether text looks like a credential: an access token, a token from an external login, or a JWT. Such a text must
+// not appear in any message.
 func IsSecret(text string) bool {
 	return strings.HasPrefix(text, kv.TokenPrefix) || strings.HasPrefix(text, TokenPrefix) || IsJWT(text)
 }

@@ -33,7 +33,7 @@ func DefaultTTL(browser bool) time.Duration {
 	return time.Hour
 }
 
-// IssuerSettings contains the settings of an issuer that an administrator specifies.
+// IssuerSettings is what an administrator configures for a JWT issuer.
 type IssuerSettings struct {
 	URL        string `json:"url,omitempty" doc:"The claim iss of its JWTs. Omit it only with kubernetes."`
 	Audience   string `json:"audience" doc:"The claim aud must contain it. With browser, it is the client ID."`
@@ -62,10 +62,11 @@ func (i Issuer) SameAs(other Issuer) bool {
 	return i == other
 }
 
-// Rule grants roles to the JWTs of an issuer that meet all conditions. Its slices are immutable.
+// Rule grants roles to a JWT if the JWT comes from Issuer and meets all conditions in Claims. The slices of a Rule must not be
+// modified.
 type Rule struct {
 	Name, Issuer string
-	// Claims contains conditions of the form CLAIM=PATTERN.
+	// Claims lists the conditions that a JWT must meet, each of the form CLAIM=PATTERN. Roles lists the roles that such a JWT gets.
 	Claims, Roles []string
 	TTL           time.Duration
 	// Serial identifies the rule. Each login stores the serial numbers of the rules that it matched. Changing Serial therefore ends all
@@ -94,7 +95,7 @@ type CurrentLogin struct {
 	// role.
 	Rules []string
 	Root  bool
-	// Deadline is the end of the login, in milliseconds since 1970.
+	// Deadline is when the login expires, in milliseconds since 1970.
 	Deadline int64
 }
 

@@ -81,7 +81,7 @@ func (a *Access) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 	return c
 }
 
-// usesToken reports whether the caller has authenticated with the token id.
+// usesToken reports whether the caller has authenticated with the token that has the given ID.
 func (a *Access) usesToken(ctx context.Context, id kv.TokenID) bool {
 	c := a.Caller(ctx)
 	return c != nil && c.Token == id.Mark()

@@ -76,10 +76,10 @@ func (a *Access) checkRootRemains(ctx context.Context, id kv.TokenID) error {
 	return nil
 }
 
-// recordRevocation writes a marker key to remember that a non-expiring root token was revoked; see [revokedkey.Of]. It does nothing for
-// other tokens, or if the caller is not root.
+// recordRevocation writes a key ([revokedkey.Of]) that tells a revoked token from one that never existed. It does so only for a
+// non-expiring root token, and only if the caller is root.
 //
-// Call it before revoking the token, so that a crash cannot leave a revoked token without a marker. The marker has no effect while the
+// Call it before revoking the token, so that a crash cannot leave a revoked token without this key. The key has no effect while the
 // token still exists.
 func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	var permitted bool

@@ -21,8 +21,8 @@ func Expired(m *machine.Machine, mark uint64) bool {
 // clock differences would change the reported expiry at each request.
 const ignoredDowntime = 10 * time.Second
 
-// withRealExpiry corrects the field Expires of the tokens, so that it matches their wall-clock deadline. Expires is in cluster
-// time, which stops while the cluster is down, so it can be too late by the length of that downtime.
+// withRealExpiry corrects the field Expires of each token to match the token's wall-clock deadline. Expires is in cluster time, which
+// stops while the cluster is down. Without the correction, Expires can be too late by the length of the downtime.
 func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.AccessToken {
 	for i := range tokens {
 		deadline := t.Deadline(tokens[i].ID.Mark())

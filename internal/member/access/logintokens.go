@@ -81,7 +81,7 @@ func (a *Access) renewToken(ctx context.Context, id kv.TokenID) {
 		return
 	}
 	defer a.renewingTokens.Delete(id)
-	// Use a short timeout, because the client waits until the token is renewed.
+	// Use a short timeout, because the renewal of the login token delays the client's request.
 	ctx, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
 	defer cancel()
 	_, err := a.host.ProposeInConflict(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeRenewLoginToken(dst, id) })

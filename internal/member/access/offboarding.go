@@ -79,8 +79,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
-	// The request keeps credentials that are unchanged since r.KeepBefore. Only a complete audit log can prove this, so fail if the log
-	// has a gap. An attacker may have erased the record of a change.
+	// The plan keeps credentials that the audit log shows as unchanged since r.KeepBefore. If that log has a gap, fail instead: an
+	// attacker may have changed a credential and erased the record.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),

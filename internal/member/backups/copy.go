@@ -12,15 +12,16 @@ import (
 // A copy of a cluster has the cluster ID and the backup settings of the original. It would add its own changes to the backups of the
 // original, and delete those that have expired. Its schedule is therefore paused, as after a restore.
 
-// copyMarker marks the backup schedule of a cloned cluster as paused. It is stored as a prefix of the schedule's Marker field, because
-// no Raft command can set the Paused field. When an operator confirms the schedule, Marker is overwritten, which ends the pause.
+// copyMarker pauses the backups of a cloned cluster: a backup schedule counts as paused if its Marker field has this prefix. The prefix
+// is needed because no Raft command can set the Paused field. When an operator confirms the schedule, Marker is overwritten, which ends
+// the pause.
 const copyMarker = "copy."
 
 // schedule returns the backup schedule from this member's state. If this cluster runs on a copy of another cluster's data, the result
 // is marked as paused. This applies even before [Host.PauseCopy] has stored the pause.
 func (h *Host) schedule() kv.StoredBackupSchedule {
-	// Call IsNewCopy before reading the schedule. Another goroutine may pause the schedule, after which IsNewCopy becomes false. In the
-	// opposite order, this code could see an unpaused schedule and then false, and allow backups in a cloned cluster.
+	// Call IsNewCopy before reading the schedule, because IsNewCopy turns false once another goroutine has stored the pause. In the
+	// opposite order, a pause stored between the two reads would be missed by both. A cloned cluster could then write backups.
 	isNewCopy := h.IsNewCopy()
 	s := h.Machine.BackupSchedule()
 	marker, isMarked := strings.CutPrefix(s.Marker, copyMarker)
@@ -79,9 +80,9 @@ func storesPause(s kv.StoredBackupSchedule) bool {
 	return s.Paused || strings.HasPrefix(s.Marker, copyMarker)
 }
 
-// checkRemoval returns an error if it is unsafe to remove the stored backup schedule. In a cloned cluster, that schedule keeps the
-// backups paused. Without it, the member would use its local backup settings, and could write to the original cluster's backup
-// destination.
+// checkRemoval returns an error if it is unsafe to remove the stored backup schedule. A clone of another cluster stores a paused
+// schedule. If that schedule were removed, the member would fall back to its local backup settings, which may point to the original
+// cluster's backup destination.
 func (h *Host) checkRemoval() error {
 	isPausedCopy := strings.HasPrefix(h.Machine.BackupSchedule().Marker, copyMarker)
 	own := h.Report().Own

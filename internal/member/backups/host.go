@@ -30,8 +30,8 @@ type Host struct {
 	Events    *events.Events
 
 	Authorize func(context.Context, kv.Right) error
-	// Barrier waits until this member's state is recent enough for the given read level. DataBarrier does the same. It then fails if
-	// the voters have different data, and it is unknown whose data is correct.
+	// Barrier and DataBarrier wait until this member's state is recent enough for the given read level. DataBarrier also returns an
+	// error if the voters' data has diverged and it is unknown which copy is correct.
 	Barrier, DataBarrier func(context.Context, kv.ReadLevel) error
 	Overview             func(context.Context) (kv.Overview, error)
 	Propose              func(ctx context.Context, encode func([]byte) []byte) error

@@ -86,7 +86,7 @@ func (h *Host) RemoveBackupSchedule(ctx context.Context) error {
 	return h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, none) })
 }
 
-// Report returns the value of [kv.MemberReport.Backups].
+// Report describes how scheduled backups are configured on this member. The result becomes [kv.MemberReport.Backups].
 func (h *Host) Report() kv.BackupReport {
 	r := kv.BackupReport{Stored: h.schedule()}
 	if scheduler := h.scheduler.Load(); scheduler != nil {

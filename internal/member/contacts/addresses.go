@@ -29,7 +29,7 @@ func (a Announcement) newerThan(b Announcement) bool {
 type Network struct {
 	// IPs returns the current addresses of the machine.
 	IPs func() []netip.Addr
-	// Route returns the address, as IP:PORT, at which the process at peer can reach the member.
+	// Route takes the address of a peer, and returns where that peer can reach this member, as IP:PORT.
 	Route func(peer string) []string
 	// Provisional contains the loopback addresses that the member uses only because the machine had no network at its start.
 	Provisional []netip.AddrPort
@@ -138,8 +138,8 @@ func (a *Addresses) Announced(id kv.MemberID) []string {
 	return a.announced[id].Addrs
 }
 
-// Listed returns the peer addresses from a member list that another member has sent. It returns nil unless that list is newer than the
-// given applied index. The caller must not change the result.
+// Listed returns the peer addresses from a member list that another member has sent, if that list is newer than this member's own.
+// Otherwise it returns nil. Pass this member's applied index. The caller must not change the result.
 func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -149,7 +149,8 @@ func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	return a.listed
 }
 
-// learn records the peer addresses that another member of this cluster has sent. The arguments describe this member and the sender.
+// learn updates the known peer addresses from another member's status message ([Card]). The first argument is this member's own status,
+// and the second is the received one.
 func (a *Addresses) learn(own, other *Card) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -32,8 +32,8 @@ type Card struct {
 	Process uint64       `json:"process,string"`
 	Address Announcement `json:"address"`
 
-	// Members contains the peer addresses in the member list at the log index Applied. It is empty until the
-	// member has received its data.
+	// Members contains the peer addresses of each member, as of the log index in the field Applied. It is empty until the sender has
+	// received the cluster's data.
 	Members map[kv.MemberID][]string `json:"members,omitempty"`
 	Applied uint64                   `json:"applied"`
 	// Announced contains the addresses that other members have announced.
@@ -200,7 +200,8 @@ func (e *Exchange) Contact(ctx context.Context, addr string) (otherHistory bool)
 	return err == nil && e.receive(other)
 }
 
-// Serve handles the [Card] that another process has sent, and returns this member's own Card as the response.
+// Serve answers a process that has introduced itself with its [Card], a description of a member. Serve processes that description, and
+// returns the one of this member.
 func (e *Exchange) Serve(other *Card) *Card {
 	e.receive(other)
 	return e.card()

@@ -17,16 +17,17 @@ import (
 )
 
 const (
-	// otherExpiry is how long a member of a conflicting cluster is remembered after its last response. Such a cluster results from a
-	// disaster recovery; see [Histories]. A member that forces this cluster to reject writes does not expire.
+	// otherExpiry is how long this member remembers a member of a conflicting cluster that no longer responds. A disaster recovery can
+	// leave two conflicting clusters; see [Histories]. If this cluster rejects writes because of that other member, the time limit does
+	// not apply.
 	otherExpiry = 10 * time.Minute
 	maxOthers   = 64
 
 	// neighbourRounds is how long the status message ([Card]) of another member of this cluster is kept. The unit is
 	// [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
-	// decisionRounds applies after a cluster has split in two, and an operator has chosen which part to keep. It is how long a member
-	// announces that choice ([Card.Decided]). The unit is [HistoriesConfig.Interval].
+	// decisionRounds is how long a member keeps announcing which part of a split cluster the operator has chosen to keep; see
+	// [Card.Decided]. The unit is [HistoriesConfig.Interval].
 	decisionRounds = 12 * slowRounds
 	// silentRounds is the number of consecutive failed requests after which a member of a conflicting cluster counts as gone. Such a
 	// cluster can remain after a disaster recovery; see [Histories]. The number is above 1 because a running member can also miss a
@@ -88,10 +89,10 @@ type other struct {
 	memberfile.Other
 	last time.Time // the time of its last card, or the start of this process
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
-	// abandoned is true if this peer belongs to a conflicting cluster that an operator has given up. Keeping the local data counts as
-	// such a decision, and so does discarding data in that cluster.
+	// abandoned is true if the peer belongs to a conflicting cluster, and an operator has decided against that cluster. The operator
+	// does so by keeping this member's data, or by discarding data in the other cluster.
 	//
-	// An abandoned peer is forgotten once it stops responding. The flag is cleared if the peer reports a leader again.
+	// This member forgets an abandoned peer once it stops responding. The flag is cleared if the peer reports a leader again.
 	abandoned bool
 	missed    int // rounds since its last card
 }
@@ -138,7 +139,7 @@ type Sender struct {
 	Recovery uint64 `json:"recovery,string"`
 }
 
-// Sender returns the identity of this member for its requests.
+// Sender returns the [Sender] with which this member identifies itself in requests to other members.
 func (h *Histories) Sender() Sender {
 	s := Sender{Member: h.cfg.Member}
 	if all := h.Recoveries(); len(all) > 0 {
@@ -154,8 +155,8 @@ func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// The sender does not know of the last disaster recovery. Accept it only if it is in the member list, and so merely lags behind.
-	// The member that ran the recovery cannot lag like this, so a sender with its ID must be an old process.
+	// The sender does not know of the last disaster recovery. If it has the ID of the member that ran the recovery, it must be an
+	// outdated process, so exclude it. Any other sender in the member list merely lags behind, so accept it.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
@@ -259,10 +260,10 @@ func (h *Histories) Rejoins(addrs []string) {
 	h.update()
 }
 
-// forget removes the members with the given addresses from h.others, the list of members of conflicting clusters.
+// forget removes the members with the given addresses from h.others, the known members of conflicting clusters.
 //
-// After such a removal, the remaining members are also removed once they stop responding. Otherwise, a destroyed machine would stay in
-// the list, and the conflict would never end.
+// If it removes any, each remaining member will be dropped as soon as that member stops responding. Otherwise, a destroyed machine
+// would stay listed, and the conflict would never end.
 func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
@@ -346,8 +347,8 @@ func (h *Histories) endRound(began time.Time) {
 	h.update()
 }
 
-// stopsWrites reports whether this member must reject writes because of a split brain. o is a former member that a disaster recovery
-// has separated from this cluster; see [Conflict.Reject].
+// stopsWrites reports whether this member must reject writes because of a split brain with the member o. That is the case if o has
+// missed this cluster's disaster recovery, and has reported a leader of its own. See [Conflict.Reject].
 func stopsWrites(o memberfile.Other) bool { return o.Older && o.HadLeader }
 
 // update recomputes whether another cluster conflicts with this one; see [Histories.Conflict]. It also saves h.recoveries and the list

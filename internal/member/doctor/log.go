@@ -73,8 +73,8 @@ func (r *Record) nameOf(id string) string {
 	return r.names[id]
 }
 
-// setMembers stores a copy of the member names for the log handler. The handler cannot read the member list itself, because the code
-// that logs may hold the list's lock. setMembers also replaces member IDs by names in the events recorded so far.
+// setMembers copies the member names, for use in the log messages that r records. The member list cannot be read while logging, because
+// the code that logs may hold the list's lock. setMembers also replaces member IDs by names in the events recorded so far.
 func (r *Record) setMembers(members []kv.Member) {
 	names := map[string]string{}
 	var pairs []string

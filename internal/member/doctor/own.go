@@ -134,8 +134,8 @@ func (e *ownExamination) checkState(clusterTime kv.Time) {
 
 const cpuAdvice = "check the CPU limit, the load and the swapping of its machine, and whether something suspends it"
 
-// lackOfCPU returns a warning that this process gets too little CPU time, and whether the warning applies. It applies if timers fire
-// late. Callers should then report this warning instead of a slow disk or network.
+// lackOfCPU reports whether this process gets too little CPU time, which shows in timers that fire late. If so, callers should report
+// the returned warning instead of blaming a slow disk or network.
 func (d *Doctor) lackOfCPU() (_ kv.Condition, lacks bool) {
 	delay := time.Duration(d.timerDelay.Load())
 	reason := fmt.Sprintf("the process lacks CPU time: its timers are up to %v late", delay.Round(time.Millisecond))
@@ -177,7 +177,8 @@ func (d *Doctor) watchTimers(ctx context.Context) {
 	}
 }
 
-// watchPauses measures how late a timer fires. It reports one long pause, or many short ones.
+// watchPauses detects stalls of this process by measuring how late a timer fires. It reports a problem after one long stall, or after
+// many short ones.
 func (d *Doctor) watchPauses(ctx context.Context) {
 	const step, short, long, samples = time.Second / 4, 100 * time.Millisecond, time.Second, 40
 	var recent []time.Duration

@@ -139,8 +139,7 @@ func (r *Record) RecordSlow(s kv.SlowRequest) {
 
 // setCurrent records the given problems as ongoing, and marks all other recorded problems as ended.
 //
-// A given problem is ongoing even if Finding.Ended is set. In the argument, that field only means that the latest check did not see the
-// problem.
+// The caller sets Finding.Ended on a problem that the latest check did not see. Such a problem is still recorded as ongoing.
 func (r *Record) setCurrent(current []kv.Finding) {
 	now := r.lock()
 	defer r.mu.Unlock()
@@ -200,8 +199,8 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	return slices.Delete(all, i, i+1), true
 }
 
-// recurrence makes repeated problems, such as a crash loop, visible in 'concord doctor'. For a current problem, the diagnosis includes
-// the earlier occurrences within this time, even if the user has asked for a shorter period.
+// recurrence is how far 'concord doctor' looks back for earlier occurrences of a current problem, even if the user has asked for a
+// shorter period. This reveals repeated problems, such as a crash loop.
 const recurrence = 10 * time.Minute
 
 // since returns a copy of the events, slow requests and problems that are at most d old. Problems that still exist are always included.

@@ -130,8 +130,8 @@ func mayCause(cause, effect kv.Finding) bool {
 	return slices.Contains(strings.Fields(kinds), effect.Kind)
 }
 
-// coincide reports whether the timing allows one problem to be the cause of another. Each occurrence of the effect must overlap the
-// cause in time. There is some tolerance, because a crash is reported only after the restart.
+// coincide reports whether the timing allows one problem to be the cause of another: each occurrence of the effect must overlap the
+// cause. A small gap is allowed, because a crash is reported late, after the restart.
 //
 // A cause that has ended never explains an ongoing effect. Otherwise, an old problem would hide a current one.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {

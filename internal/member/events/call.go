@@ -47,7 +47,8 @@ func (e *Events) Measures() bool { return e.calls.enabled.Load() }
 // End reports a finished call. c must not be nil.
 func (e *Events) End(ctx context.Context, c *Call, err error) { e.EndMany(ctx, c, 1, err) }
 
-// EndMany reports n finished calls that were executed together as c. c must not be nil.
+// EndMany is like [Events.End] for a batch of n API calls, such as lease renewals. It reports the measurements in c once for each call.
+// c must not be nil.
 func (e *Events) EndMany(ctx context.Context, c *Call, n int, err error) {
 	s := &e.calls
 	ev := observe.API{

@@ -41,7 +41,8 @@ type callSettings struct {
 	enabled, api, traces atomic.Bool
 }
 
-// New returns the Events of a member. Calls that take slowThreshold or longer are logged, unless it is 0.
+// New returns the Events of a member. API calls that take at least slowThreshold are logged. A slowThreshold of 0 turns this logging
+// off.
 func New(log *slog.Logger, observers []observe.Observer, slowThreshold time.Duration) *Events {
 	e := &Events{log: log, Times: new(replica.EntryTimes)}
 	e.calls.slowThreshold = slowThreshold

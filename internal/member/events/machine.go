@@ -54,8 +54,8 @@ func (m *observedMachine) Apply(at replica.Position, commands [][]byte, results 
 	m.entryApplied(at.Index)
 }
 
-// needsDetails reports whether an observer needs the results of the commands. The result of a put
-// is never needed.
+// needsDetails reports whether the observer o needs the results of the commands. Observers use only the results of commands that
+// concern leases, expiry, compaction or membership.
 func needsDetails(o *observe.Observer, commands [][]byte) bool {
 	observesExpiry := o.Lease != nil || o.Expiry != nil
 	observesDetails := observesExpiry || o.Compaction != nil || o.Membership != nil
@@ -233,7 +233,8 @@ func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDe
 		report(observe.LeaseRevoked, id)
 	}
 	for _, id := range d.ExpiredLeases {
-		// If the lease still exists after the command, it was renewed in time and has not expired.
+		// A command to expire a lease has no effect if the lease was renewed in time. So report the expiry only if the lease is really
+		// gone.
 		if slices.Contains(expiring, id) && !m.state.HasLease(id) {
 			report(observe.LeaseExpired, id)
 		}

@@ -128,7 +128,7 @@ func (e *Events) Peer(kind observe.TransportKind, id uint64, roundTrip time.Dura
 	}
 }
 
-// AppendLog appends batches to the log and reports the write.
+// AppendLog appends batches to the write-ahead log. On success, it reports the size and duration of the write to the observers.
 func (e *Events) AppendLog(log *wal.Log, batches []wal.Batch) error {
 	f := e.Hub.Load().Disk
 	if f == nil {

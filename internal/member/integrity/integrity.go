@@ -39,7 +39,7 @@ type Host struct {
 	OthersServe func(context.Context) bool
 }
 
-// checker reports the faults of the storage to the replica.
+// checker detects problems with the member's storage, such as a full disk or a damaged file. It reports them to the replica.
 type checker struct {
 	host   Host
 	unit   time.Duration // the election timeout, unless that is very short
@@ -61,8 +61,8 @@ const (
 	// These times are multiples of checker.unit.
 	probeInterval = 2 // between two test writes
 	probeLimit    = 2 // after which a test write counts as stalled
-	// lossDelay is the minimum time that a member keeps running after its data directory was deleted. Stopping at once is risky: if the
-	// directories of all members were deleted, the data exists only in memory.
+	// lossDelay is the minimum time, in multiples of checker.unit, that a member keeps running after its data directory was deleted.
+	// Stopping at once is risky: if the directories of all members were deleted, the data exists only in memory.
 	lossDelay = 5
 	minPause  = 20 // between two checks of all files
 
@@ -259,7 +259,8 @@ func (c *checker) checkIdentity() {
 	}
 }
 
-// findDamage reads the log and the snapshots, and returns their damage. It ignores other errors, such as a lack of file descriptors.
+// findDamage reads the log and the snapshots, and returns an error if any of them is damaged. It ignores errors that are not damage,
+// such as a lack of file descriptors.
 func (c *checker) findDamage(read *pacer) (damage error) {
 	h := &c.host
 	if err := h.WAL.Check(filepath.Join(h.Dir, "wal"), read); h.WAL.Damaged() {
@@ -317,8 +318,8 @@ func (c *checker) replaceFiles(ctx context.Context) error {
 	return h.Replica.FreeDiskSpace(ctx)
 }
 
-// lastRepair rewrites damaged files from the state in memory before a clean stop. After the stop, that state is no longer available for
-// a repair.
+// lastRepair runs just before a clean shutdown, and rewrites damaged files from the state in memory. This is the last chance to do so,
+// because the shutdown discards that state.
 func (c *checker) lastRepair() {
 	h := &c.host
 	ctx, cancel := context.WithTimeout(context.Background(), minPause*c.unit)

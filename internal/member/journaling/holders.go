@@ -30,7 +30,7 @@ func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.
 // silentPause is how long queries skip a member after it has failed to respond, so that they do not wait for it again.
 const silentPause = 10 * time.Second
 
-// isLocal reports whether a gap may exist only on this member, so that other members can have its records.
+// isLocal reports whether the history records that this member lacks in the range g may still exist on other members.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
 // nameHolders finds other members that can fill the gaps in this member's journal. For each gap, it sets Holder and HolderAddr to the

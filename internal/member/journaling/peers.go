@@ -30,8 +30,8 @@ type (
 		// MissingOf, if not 0, asks the receiving member which journal records it still has to copy from its peers. The value
 		// identifies the journal; see [machine.History.ID].
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
-		// GapsOf, if set, asks the receiver which ranges of records its journal lacks. The value identifies the journal; it is a
-		// [machine.History.ID]. Members of version 0.2.0 reject requests with the field GapsOf or Search.
+		// GapsOf, if not 0, asks the receiving member which ranges are missing from its copy of the change history. The value is the
+		// [machine.History.ID] of that history. Members of version 0.2.0 reject requests with the field GapsOf or Search.
 		GapsOf uint64  `json:"gaps_of,string,omitempty"`
 		Search *search `json:"search,omitempty"`
 	}
@@ -126,7 +126,7 @@ func (s *Service) peerJournals() (peers []journal.Peer) {
 // maxFillPause is the longest pause between failed attempts to fetch missing journal records from other members.
 const maxFillPause = time.Minute
 
-// Fill copies missing records from the other members.
+// Fill closes the gaps in this member's change history, by copying the missing history records from other members.
 func (s *Service) Fill(ctx context.Context) error {
 	var next time.Time
 	var pause time.Duration
@@ -203,7 +203,8 @@ func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Membe
 	return pending
 }
 
-// purgedBy returns the number of purges that the member m has executed, or 0 if it does not respond.
+// purgedBy returns how many purge commands, which erase values from the history, the member m has completed. The argument id is the
+// [machine.History.ID] of that history. The result is 0 if m does not respond.
 func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 	if m.ID == s.host.ID {
 		return s.journal.Purged(id)

@@ -1,4 +1,5 @@
-// Package journaling runs the journal of a member: it writes, limits and copies records, and checks the permissions of queries.
+// Package journaling runs a member's journal, the history of key changes on disk. It writes the journal, limits its size, copies
+// missing parts from other members, and checks the permissions of history queries.
 package journaling
 
 import (
@@ -45,12 +46,12 @@ type Host struct {
 
 	Caller    func(context.Context) *kv.Caller
 	Authorize func(context.Context, kv.Right) error
-	// Failed reports the error of a query to the observers.
+	// Failed tells the member's observers that a history query has failed with the given error.
 	Failed func(context.Context, error)
 
 	PeerAddrs func(kv.Member) []string
-	// CallAddr sends a request to one address. CallMember sends it to all addresses of a member at once, with a short timeout. The
-	// timeout is one second for a member that is not connected.
+	// CallAddr sends a request to one address. CallMember sends a request to all addresses of a member at once. CallMember always uses
+	// a short timeout; if the member is not connected, that timeout is one second.
 	CallAddr   func(ctx context.Context, addr string, request, response any) error
 	CallMember func(context.Context, kv.Member, Request) (*Response, error)
 }
@@ -63,14 +64,14 @@ type Service struct {
 	feed    *machine.Feed
 	// replayEnd is the last index of the log when the member started.
 	replayEnd uint64
-	// queries is a semaphore that limits the number of concurrent queries.
+	// queries is a semaphore that limits how many queries of the change history run at once.
 	queries chan struct{}
 	// silent lists the members that did not answer when asked which history records they lack. It maps the member ID to the time of the
 	// last failed request.
 	silent sync.Map
 }
 
-// New returns the service for m, which must not have applied an entry or a snapshot yet.
+// New returns the service that keeps the journal of the state machine m. Call it before m applies any log entry or snapshot.
 func New(host Host, m *machine.Machine) *Service {
 	feed := m.OpenFeed()
 	return &Service{
@@ -163,7 +164,8 @@ func (s *Service) replayed() bool {
 
 var errFiles = errors.New("files of the journal cannot be written or read; the log names them")
 
-// Maintain removes old and purged records, and verifies the files.
+// Maintain runs the background upkeep of the change history on disk. It deletes expired records, erases purged values, and checks the
+// files for damage.
 func (s *Service) Maintain(ctx context.Context) error {
 	var entryTime kv.Time
 	var entrySeen, verified time.Time
@@ -259,12 +261,12 @@ func (s *Service) Limit() (size int64, tooLarge bool) {
 	return space.Budget, !fits
 }
 
-// maxRetainedForJournal limits the bytes of changes that wait to be written to the journal. Compaction cannot free these changes. The
-// limit applies only while the member is at its memory limit.
+// maxRetainedForJournal is how many bytes of changes may wait to be written to the journal while the member is at its memory limit.
+// Compaction cannot free waiting changes, so [Service.FreeMemory] discards them above this size.
 const maxRetainedForJournal = 16 << 20
 
-// FreeMemory discards records that wait to be written to the journal, if they keep more than maxRetainedForJournal bytes in
-// memory.
+// FreeMemory discards history records that are still queued for the journal on disk. It does so only if they hold more than
+// maxRetainedForJournal bytes of memory.
 func (s *Service) FreeMemory() { s.feed.Shed(maxRetainedForJournal) }
 
 // FreeDisk shrinks the change history on disk to its permitted size. It first deletes records of frequent changes, such as heartbeats,

@@ -53,7 +53,7 @@ func (h Handle) keyHost() *Host { return h.host }
 // Handle returns the handle of h.
 func (h *Host) Handle() Handle { return Handle{host: h} }
 
-// Owner is a type that embeds a [Handle], such as concord.Node.
+// Owner is a member whose [Host] can be obtained with [Of]. Types such as concord.Node implement Owner by embedding a [Handle].
 type Owner interface{ keyHost() *Host }
 
 // Of returns the host of a member.

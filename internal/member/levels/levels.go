@@ -45,8 +45,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// Reject a request to lower the feature level, but only if it asks for a level below 3. Applications written for Concord 0.3.0
-	// always request level 3, and must not fail on a cluster with a higher level.
+	// The feature level cannot be lowered. But a request for level 3 or more is not an error, even if the cluster's level is higher.
+	// The reason is that applications written for Concord 0.3.0 always request level 3.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
@@ -77,8 +77,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 
 // change returns the settings change that raises the feature level.
 //
-// At level 3, the autopilot begins to demote surplus voters, even manually promoted ones. To limit this, the result also raises the
-// desired number of voters, unless an operator has set it. The new value is the current number, rounded down to an odd number.
+// From level 3 on, the autopilot demotes voters above the target number, even manually promoted ones. To keep them, the change raises
+// the target to the current number of voters, rounded down to an odd number. A target that an operator has set stays unchanged.
 func (a *Admin) change(level uint32) machine.SettingsChange {
 	c := machine.SettingsChange{Level: &level}
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))

@@ -71,7 +71,8 @@ func (ms *Membership) canLead() bool {
 	})
 }
 
-// Rank rates the location of a voter for the choice of a leader. A lower value is better; see [autopilot.View.Rank].
+// Rank rates how suitable a voter is as leader, by its zone and its round-trip time. A lower value is better; see
+// [autopilot.View.Rank].
 func (ms *Membership) Rank(voter uint64) int {
 	v := autopilot.View{LeaderZone: ms.host.Machine.Settings().LeaderZone}
 	for _, m := range ms.host.Machine.Members() {

@@ -89,20 +89,20 @@ func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) depar
 		err = ms.host.Peers.Call(ctx, addr, request, &response)
 	}
 	if err != nil {
-		// The request may have failed only temporarily, for example during a leadership transfer. If a learner could replace this
-		// member as a voter, keep this member running and repeat the request.
+		// The call to the leader may have failed only temporarily, for example during a leadership transfer. If a learner could replace
+		// this member as a voter, keep this member running and ask the leader again.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
-		// Even without a learner, retry for a short time. The leader may be shutting down too. Its successor can then say whether
-		// enough voters remain for a quorum.
+		// Even if no learner could replace this voter, repeat the request for a short time. It may have failed because the leader is
+		// shutting down too. The next leader can then say whether the cluster keeps its quorum without this member.
 		isWorthWaiting := hasLearner || time.Now().Before(retryUntil)
 		return departResponse{Needed: canRetry && isWorthWaiting}
 	}
 	return response
 }
 
-// reachesMajority reports whether this member is connected to a majority of the voters, counting itself. A stopping member waits for a
-// replacement only in that case. When a whole cluster shuts down, the last members therefore do not wait.
+// reachesMajority reports whether this member is connected to a majority of the voters, counting itself. Without a majority, a stopping
+// member does not wait for a learner to take over its vote. So the last members of a cluster that shuts down stop without delay.
 func (ms *Membership) reachesMajority() bool {
 	c := ms.CountVoters()
 	reached := c.Connected

@@ -46,9 +46,10 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	}
 }
 
-// isLevelTooLow reports whether err, an error of publishOnce, means that the cluster's feature level is too low.
+// isLevelTooLow reports whether publishOnce has returned err because the cluster's feature level is too low. Such an error can stop the
+// member.
 //
-// A conflict with another cluster gives the same error code. In that case the result is false, so that the member keeps running.
+// A conflict with another cluster has the same error code, but must not stop the member. The result is then false.
 func (ms *Membership) isLevelTooLow(err error) bool {
 	if kv.CodeOf(err) != kv.FailedPrecondition {
 		return false
@@ -56,7 +57,7 @@ func (ms *Membership) isLevelTooLow(err error) bool {
 	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Conflict() == nil
 }
 
-// publishOnce updates the zone of this member, and whether it may vote, in the member list if they differ from its configuration.
+// publishOnce writes this member's settings Zone and NeverVote to the replicated member list, unless the list already has these values.
 func (ms *Membership) publishOnce(ctx context.Context) error {
 	outdated := func(m kv.Member) bool {
 		differs := m.Zone != ms.host.Zone || m.NeverVote != ms.host.NeverVote
@@ -81,7 +82,8 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 	return err
 }
 
-// NewEntry returns the entry of a new member for the member list, at the current feature level.
+// NewEntry prepares the new member m for the member list, as a learner. Below feature level 3, it clears m.Zone, and returns an error
+// if m.NeverVote is set.
 func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 	m.Learner = true
 	if ms.host.Machine.ClusterLevel() < machine.Level3 {

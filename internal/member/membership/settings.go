@@ -53,7 +53,7 @@ func Unless[T comparable](p *T, old T) *T {
 	return p
 }
 
-// AddPlacement validates the autopilot settings that need feature level 3, and adds them to the settings change c.
+// AddPlacement validates the autopilot settings removeAfter and leaderZone, and adds them to c. Non-zero values need feature level 3.
 func AddPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter time.Duration, leaderZone string) error {
 	outOfRange := removeAfter < time.Second || removeAfter > kv.MaxTTL
 	if removeAfter != 0 && outOfRange {

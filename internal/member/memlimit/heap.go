@@ -28,8 +28,8 @@ const heapWindow = 3 * time.Second
 // Needed returns how many bytes the process needs for live Go objects, stacks and the Go runtime. Live objects are measured at each
 // garbage collection.
 //
-// The result excludes the memory of running requests, which the callback must report. The callback is slow, so it runs at most once per
-// garbage collection.
+// temporary must return the bytes that running requests have reserved; Needed subtracts them. Because temporary is slow, it is called
+// at most once per garbage collection.
 func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},

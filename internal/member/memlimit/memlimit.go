@@ -1,7 +1,7 @@
 // Package memlimit keeps a member below its memory limit. A [Monitor] measures the memory use and decides whether writes are accepted.
-// A member that has reached its limit is called full.
 //
-// Every member stores all data. If the cluster cannot work without a full member, the other members therefore reject writes too.
+// A member that has reached its limit is called full. Every member must store every write. So if the cluster depends on a full member,
+// the other members reject writes too.
 package memlimit
 
 import (
@@ -28,10 +28,11 @@ const Min = 64 << 20
 
 // These constants are divisors of the memory limit: 8 means one eighth of the limit.
 const (
-	// 1/reserveShare of the memory limit is reserved for garbage, and for writes that were accepted
-	// but are not applied yet.
+	// 1/reserveShare of the memory limit is kept free for two uses: objects that Go's garbage collector has not freed yet, and accepted
+	// writes that are not applied yet.
 	reserveShare = 8
-	// A member that has run out of memory accepts writes again when its memory use falls below [Monitor.Usable] - limit/resumeShare.
+	// A member that has run out of memory accepts writes again once its memory use is well below [Monitor.Usable]. The required
+	// distance is 1/resumeShare of the memory limit.
 	resumeShare = 16
 	// While memory is scarce (see Monitor.isTight), old revisions may use at most 1/tightHistory of the memory limit. This leaves room
 	// for client connections; see [resources.ClientMemoryDivisor]. Compacting only when clients need the memory would be too slow.
@@ -42,9 +43,9 @@ const (
 	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per (memory limit / checkShare) written
 	// bytes.
 	checkShare = 256
-	// When writes are rejected for lack of memory, compacting all old revisions can help. This is done only if it frees more than
-	// minHistory bytes, and more than 1/fullHistory of the memory limit. If a peer with a lower limit is out of memory, the lowest such
-	// limit is used.
+	// fullHistory and minHistory decide whether to compact all old revisions when writes are rejected for lack of memory. The
+	// compaction must free more than minHistory bytes, and more than (memory limit / fullHistory). The limit is the lowest one among
+	// this member and the peers that are out of memory.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -240,8 +241,8 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers guesses whether another member has enough memory for a write of this size. It returns true if no peer is known to be out
-// of memory, and size <= this member's memory limit / [resumeShare].
+// FitsOthers guesses whether another member has enough memory for a write of this size. It returns false if any peer is known to be out
+// of memory. Otherwise, the write fits if it needs at most 1/resumeShare of this member's memory limit.
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -267,7 +268,7 @@ func (m *Monitor) Condition() kv.Condition {
 	return c
 }
 
-// Interval returns how long to wait before the next measurement.
+// Interval returns how long to wait before the member's memory use is measured again.
 func (m *Monitor) Interval() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -281,8 +282,9 @@ func (m *Monitor) Interval() time.Duration {
 	return min(max(time.Duration(free)*time.Second/maxFillRate, minInterval), maxInterval)
 }
 
-// MaxHistory returns how many bytes of old revisions may be kept, given the configured limit and the current size. It lowers the limit
-// when memory is short. While writes are rejected, it can return 0, so that a compaction frees the memory of all deleted values.
+// MaxHistory returns how many bytes of old revisions may be kept, given the configured limit and their current size. The result can be
+// below that limit when memory is short. While writes are rejected for lack of memory, it can be 0, so that a compaction frees all
+// deleted values.
 func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -307,7 +309,7 @@ func (m *Monitor) isTight() bool {
 	return m.used+m.limit/resources.ClientMemoryDivisor >= m.resumeLevel()
 }
 
-// MinHistory returns the size in bytes of the history that is retained while memory is scarce.
+// MinHistory returns how many bytes of old revisions the member still keeps when it is low on memory.
 func (m *Monitor) MinHistory() int64 { return m.limit / tightHistory }
 
 // Admit returns an error that wraps [kv.ErrNoMemory] if a write of size bytes does not fit. Admit
@@ -355,8 +357,8 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	case m.limit > 0:
 		free := min(m.Usable()-m.used, m.maxState-m.state())
 		if size >= free {
-			// Remember the rejection, so that the next memory measurement declares the member out of memory, unless enough was freed.
-			// Ignore very large writes, because they can fail even if much memory is free.
+			// Remember that a write was rejected. The next memory measurement then declares the member out of memory, unless enough
+			// memory was freed. Very large writes do not count, because they can be rejected even if much memory is free.
 			if size <= m.limit/resumeShare && !upload {
 				m.rejected = true
 			}

@@ -14,13 +14,13 @@ const (
 	// paceTime sets the rate limit for writes to a key prefix with a quota: rate = free memory / paceTime. At this rate, old values and
 	// log entries can be freed before the memory is full, even if several members accept writes.
 	paceTime = 10 * time.Second
-	// paceBurst is how far writes may run ahead of their rate limit. At 4 MB/s, for example, 250 ms allow a burst of 1 MB. Further
-	// writes must wait. A write that would wait longer than maxPaceWait is rejected.
+	// paceBurst sets the burst size of the write rate limit: burst = rate * paceBurst, such as 1 MB at 4 MB/s. Writes beyond the burst
+	// must wait. A write that would wait longer than maxPaceWait is rejected.
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
 )
 
-// paces is a rate limiter for writes to key prefixes that have a quota. For each prefix, it stores the time at which the accepted
-// writes would be finished at the allowed rate. A new write must wait if that time is too far in the future.
+// paces limits the write rate of each key prefix that has a quota. Every accepted write moves until[prefix] forward by the time that
+// the write costs at the allowed rate. A new write must wait while until[prefix] is too far in the future.
 type paces struct {
 	mu    sync.Mutex
 	until map[string]time.Time

@@ -17,7 +17,8 @@ func Unit(electionTimeout time.Duration) time.Duration { return max(time.Second,
 // Timeout returns the timeout for a request whose receiver must wait for the Raft log before it can respond.
 func Timeout(electionTimeout time.Duration) time.Duration { return 5 * Unit(electionTimeout) }
 
-// Client sends requests. A request is a JSON object, and the name of its first field identifies its type.
+// Client sends requests to other members. A request is a JSON object. The name of the object's first field identifies the type of the
+// request.
 type Client struct {
 	// Addrs returns the addresses at which a member may be reachable.
 	Addrs func(kv.Member) []string

@@ -137,8 +137,8 @@ func (rep *Reporter) leaderCondition(now time.Time) kv.Condition {
 	return c
 }
 
-// maxApplyDelay is the longest time that a healthy member needs to apply an entry. A read can wait
-// that long.
+// maxApplyDelay is how long a committed entry may remain unapplied before the member is reported as catching up. So even on a healthy
+// member, a read may have to wait this long.
 const maxApplyDelay = time.Second
 
 func lagCondition(commits []stats.CommitSample, applied, committed kv.Index) kv.Condition {
@@ -160,9 +160,8 @@ const (
 	minSlowWrites = 5
 )
 
-// diskLatencyCondition reports whether the disk is slow. The histogram contains only the writes of
-// the last 10 to 20 seconds. Over a longer time, many earlier fast writes would hide a few recent
-// slow ones.
+// diskLatencyCondition reports whether the disk is slow. Pass the durations of the log writes of only the last 10 to 20 seconds. Over a
+// longer time, many earlier fast writes would hide a few recent slow ones.
 func diskLatencyCondition(writes kv.DurationHistogram) kv.Condition {
 	c := kv.Condition{
 		Name: "disk_latency", Minor: true,

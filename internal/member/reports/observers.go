@@ -36,7 +36,7 @@ func (rep *Reporter) Listen(o observe.Observer, count func(observe.API)) (stop f
 // TellLimit reports to observers that a limit of the server was reached, or is no longer reached.
 func (rep *Reporter) TellLimit(l observe.Limit) { rep.host.Events.Limit(l) }
 
-// reportInterval is how often dropped messages are reported to observers.
+// reportInterval is how often observers are told how many messages to other members were dropped.
 const reportInterval = time.Second
 
 // ReportStatus regularly tells observers the member's status and how many messages were dropped.

@@ -44,8 +44,7 @@ type Host struct {
 	// Conflict returns the result of the health check "cluster_conflict". This check detects a second cluster with the same name and
 	// secret, but different data.
 	Conflict func() kv.Condition
-	// AddStats and AddReport fill in the fields of the statistics and of the status report that other components of the member
-	// provide.
+	// AddStats lets other components of the member add their data to the statistics. AddReport does the same for the status report.
 	AddStats  func(*kv.Stats)
 	AddReport func(*kv.MemberReport)
 }
@@ -70,7 +69,8 @@ func New(h Host) *Reporter { return &Reporter{host: h} }
 // ReportCallers sets the function that returns the usage statistics for each client of the API server.
 func (rep *Reporter) ReportCallers(source func() []kv.CallerUsage) { rep.serverCallers.Store(&source) }
 
-// ReportSettings sets the settings that should be equal on all members.
+// ReportSettings adds s to this member's status reports. s contains the member's values for the settings that should be equal on all
+// members.
 func (rep *Reporter) ReportSettings(s map[string]string) { rep.equalSettings.Store(&s) }
 
 // Status reads only local memory.

@@ -25,11 +25,10 @@ type Check struct {
 	rejection error   // the cause of Verdict.Rejected
 }
 
-// Check validates the writes in all branches of t against the schemas that this member knows. It returns the result, but does not
-// reject t.
+// Check validates the writes in all branches of t against the schemas that this member knows.
 //
-// The state machine decides that later. Only it knows which branch runs, whether the schemas have changed, and whether t repeats an
-// earlier request.
+// Whether t is rejected is decided later, by the state machine. Only the state machine knows which branch runs, whether the schemas
+// have changed, and whether t repeats an earlier request.
 func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	schemas := h.Machine.Schemas()
 	concerned := false
@@ -125,10 +124,10 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 	return &e, nil, nil
 }
 
-// authorizeStrict rejects a strict schema unless the caller may read all keys under its prefix. A strict schema is checked against
-// existing values. By trying many schemas, a caller could therefore find out these values.
+// authorizeStrict rejects a strict schema unless the caller may read all keys under its prefix. Setting a strict schema validates the
+// existing values, so a caller could learn them by trying many schemas.
 //
-// This holds even if the caller skips the initial check, because each later write reveals whether the values match.
+// A caller that skips this validation needs the permission too, because each later write reveals whether the values match.
 func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
@@ -143,9 +142,9 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayRead reports whether the caller may read the data that a schema violation names. A name such as "db" can mean the key "db" or the
-// prefix "db/". The caller needs read permission for each of the two that occurs in the given keys. If neither occurs, permission for
-// one is enough.
+// mayRead reports whether the caller may read the data at name, the location of a schema violation. The name "db", for example, can
+// mean the key "db" or the prefix "db/". If keys contains "db", that key must be readable. If keys contains a key under "db/", that
+// prefix must be readable. In any case, at least one of the two must be readable.
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })

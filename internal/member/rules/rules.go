@@ -181,8 +181,8 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 	steps := []*kv.Schema{s}
 	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {
-		// An undo can restore the old schema only if that schema is stored as a key. Schemas that were set below feature level 4 have
-		// no key. So write the old schema first, and then the new one.
+		// Store the old schema in its key before the new schema overwrites it, so that an undo can restore it from there. The key may
+		// be missing so far: below feature level 4, schemas were not stored in keys.
 		steps = []*kv.Schema{&old.Schema, s}
 	}
 	for _, step := range steps {

@@ -97,7 +97,7 @@ func (r *RoundTrips) Load(peer uint64) kv.DurationHistogram {
 	return kv.DurationHistogram{}
 }
 
-// Retain deletes the records of all peers for which keep returns false.
+// Retain deletes the recorded round-trip times of all peers for which keep returns false.
 func (r *RoundTrips) Retain(keep func(peer uint64) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A [History] has two ring buffers: one with all samples of the last 6 seconds, and one with a sample per
-// 10 seconds for the last 10 minutes.
+// These constants size the two ring buffers in which a [History] keeps the member's statistics. One holds every sample of the last 6
+// seconds. The other holds one sample per 10 seconds for the last 10 minutes.
 const (
 	SampleInterval                = 100 * time.Millisecond
 	recentSamples                 = 64
@@ -18,7 +18,7 @@ const (
 	LastMinute, LastTwentySeconds = 6, 2 // arguments of [History.RecentWrites]
 )
 
-// CommitSample is the commit index at an earlier time.
+// CommitSample records a past value of the commit index, and how long ago that value was current.
 type CommitSample struct {
 	Index kv.Index      `json:"i"`
 	Ago   time.Duration `json:"a"`
@@ -88,7 +88,7 @@ func (h *History) Uptime(now time.Time) time.Duration {
 	return now.Sub(h.started)
 }
 
-// Commits returns the samples of the last 10 minutes, oldest first.
+// Commits returns the commit indexes that were recorded during the last 10 minutes, each with its age, oldest first.
 func (h *History) Commits(now time.Time) []CommitSample {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -12,8 +12,8 @@ const (
 	// pausePerWatch times the number of queued watches, but at most maxPause.
 	pausePerWatch = 25 * time.Microsecond
 	maxPause      = 25 * time.Millisecond
-	// minPause is the shortest pause between two deliveries of a watch; shorter pauses are skipped. The pause grows with the number of
-	// queued watches. So if only a few watches are queued, none is delayed.
+	// minPause is a threshold: if the computed pause between two deliveries is shorter, the watch does not pause at all. This is the
+	// case while only a few watches are queued.
 	minPause = time.Millisecond
 )
 

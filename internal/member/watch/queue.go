@@ -26,7 +26,8 @@ type deferredCall struct {
 	call func()
 }
 
-// maxDeferral is the maximum number of queued watches that may run before a callback of [Watch.Defer] is called.
+// maxDeferral limits how long [Watch.Defer] postpones a callback. At most this many waiting watches deliver their events before the
+// callback runs.
 const maxDeferral = 1024
 
 // maxIdleQueue limits the memory of an empty queue: its slice is released if it has a larger
@@ -90,8 +91,10 @@ func (q *queue) work() {
 	}
 }
 
-// take removes the next task from the queue. The task is a due callback from [Watch.Defer], or else a watch to run. Both results are
-// nil if the queue is empty. A new worker goroutine passes true once, which allows another worker to be started.
+// take removes the next task from the queue: a due callback from [Watch.Defer], or else a watch to run. Both results are nil if the
+// queue is empty.
+//
+// A worker goroutine passes starting=true in its first call. Only after that can the queue start another worker.
 func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -178,7 +178,8 @@ func (l *readLimit) exceeded() bool { return l.memory() > l.reserved }
 // eventLists contains slices for deliverShared, so that a wake-up of a watch allocates no slice.
 var eventLists = sync.Pool{New: func() any { return new([]*kv.SharedEvent) }}
 
-// deliverShared reads events and passes them to the watch handler in a single call.
+// deliverShared reads the watch's events in the revisions r, and passes them all to h.TakeEvents in one call. Other watches can share
+// the same copies of these events.
 func (w *Watch) deliverShared(h kv.SharedWatchHandler, r revisions, limit *readLimit) (events int, more bool, err error) {
 	list := eventLists.Get().(*[]*kv.SharedEvent)
 	defer func() {

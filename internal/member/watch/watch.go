@@ -114,8 +114,8 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// Defer runs f later, so that a handler can send the events of several watches together. First, the watches that are now waiting to
-// deliver events get their turn, up to maxDeferral of them. f may block without stopping other watches.
+// Defer runs f after the watches that are now waiting (at most maxDeferral) have delivered their events. f can then send the events of
+// several watches to the client together. f may block without stopping other watches.
 //
 // If no watch is waiting, Defer returns false and never calls f.
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
@@ -149,8 +149,8 @@ func (w *Watch) deliver() (err error) {
 	return w.follow()
 }
 
-// start registers the watch. It delivers an empty first batch, and then the events from the
-// history. The result more is false if the handler has stopped the watch.
+// start registers the watch. It delivers an empty first batch, and then the past events from the start revision on. It returns
+// more=false if the receiver of the events has stopped the watch.
 func (w *Watch) start() (more bool, err error) {
 	rev, compacted := w.register()
 	w.set.add(w)
@@ -209,7 +209,8 @@ func (w *Watch) checkRights() error {
 	return view.AuthorizeWatch(&w.req)
 }
 
-// follow waits for new events and delivers them. It returns nil when the handler stops the watch.
+// follow waits for new events and passes them to the watch's [kv.WatchHandler]. It returns nil when that handler asks to stop the
+// watch.
 func (w *Watch) follow() error {
 	progress := false
 	for {
@@ -248,10 +249,10 @@ func (w *Watch) follow() error {
 	}
 }
 
-// skipUnchanged advances w.next past revisions that did not change the watched keys. This keeps an idle watch from failing after a
-// snapshot, in which these revisions may be compacted.
+// skipUnchanged advances w.next past revisions that did not change the watched keys. Otherwise an idle watch would fail if the member
+// loads a snapshot in which these revisions are compacted.
 //
-// The call clears the watcher's list of changed revisions. So the caller must afterwards read every revision >= w.next.
+// Afterwards, w.watcher no longer knows which revisions changed the keys. So the caller must read every revision >= w.next.
 func (w *Watch) skipUnchanged() {
 	next := w.watcher.NotifiedRevision() + 1
 	undelivered, _ := w.watcher.TakeRevisions(nil)

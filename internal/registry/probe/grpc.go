@@ -25,7 +25,7 @@ const (
 
 var statusNames = map[uint64]string{0: "UNKNOWN", 2: "NOT_SERVING", 3: "SERVICE_UNKNOWN"}
 
-// grpcErrors explains the usual status codes of a failed call.
+// grpcErrors maps the common status codes of a failed gRPC health check to explanations.
 var grpcErrors = map[string]string{
 	"5":  "the gRPC health service does not know the name of the service",
 	"12": "the target has no gRPC health service",

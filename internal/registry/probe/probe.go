@@ -1,4 +1,4 @@
-// Package probe executes a health check once. One execution is called a test.
+// Package probe runs a health check a single time. In this package, such a run is called a "test".
 package probe
 
 import (
@@ -134,8 +134,8 @@ func (p prober) resolve(ctx context.Context, host string) ([]netip.Addr, error) 
 	return addrs, err
 }
 
-// resolveMembers returns the IP addresses of the members that listen on a port. The member list can contain
-// host names.
+// resolveMembers returns the addresses of the cluster members that listen on the given port. If a member is listed with a host name,
+// the result includes the IP addresses of that name.
 func (p prober) resolveMembers(ctx context.Context, port uint16) []target.Host {
 	resolved := target.Host{Ports: []uint16{port}}
 	for _, m := range p.members {

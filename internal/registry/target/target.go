@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// metadata lists the cloud metadata services outside the link-local ranges: Alibaba, Azure, Oracle
-// (two addresses), Amazon and Google.
+// metadata lists addresses of cloud metadata services, to which health checks must not connect. They belong to Alibaba, Azure, Oracle
+// (two addresses), Amazon and Google. Link-local addresses are blocked separately.
 var metadata = []string{
 	"100.100.100.200", "168.63.129.16", "192.0.0.192", "fd00:c1::a9fe:a9fe", "fd00:ec2::254", "fd00:ec2::23", "fd20:ce::254",
 }

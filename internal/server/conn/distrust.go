@@ -25,8 +25,8 @@ func isAlertOfClient(err error) bool {
 	return ok && op.Op == "remote error"
 }
 
-// recordUnlessRetried reports an aborted TLS handshake through the callback, after a delay of retryTime. A successful handshake from
-// the same host during this delay cancels the report. The method does not block.
+// recordUnlessRetried handles a TLS handshake that a client has aborted. It calls record after retryTime, unless the same host has
+// completed a handshake by then. It does not block.
 func (d *distrust) recordUnlessRetried(remote net.Addr, record func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

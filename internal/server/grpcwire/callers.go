@@ -103,8 +103,8 @@ func (i *Parser) onlySmallRequests() bool {
 
 // awaitMessage waits for the length prefix of message n of a gRPC call, and reports whether that message is large.
 //
-// If message n+1 has already begun to arrive, message n was small. After a large message, flow control would have paused the client
-// until the handler had read it.
+// After a large message, flow control pauses the client until the server has read that message. So if message n+1 is already arriving,
+// message n was small.
 func (i *Parser) awaitMessage(ctx context.Context, n int64) (large bool) {
 	stream := i.internals.streamID(ctx)
 	for {

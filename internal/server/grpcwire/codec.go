@@ -58,8 +58,8 @@ func newBoundedCodec(ops int) *boundedCodec {
 
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// Release the memory that is reserved for the response. Check small responses too, because they may have been larger before
-	// encoding.
+	// Arrange to release the memory that is reserved for the response. Even a response with a small encoding can have a reservation,
+	// because it may have been larger before encoding.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:

@@ -32,7 +32,8 @@ type Internals struct {
 // NewInternals returns the accessor for gRPC's unexported state. Pass grpc.Version as the version. NewInternals logs an error if
 // Concord has not been tested with that version of gRPC.
 func NewInternals(version string, log *slog.Logger) *Internals {
-	// Treat all patch releases of a tested gRPC version as tested. For them, the run-time checks on gRPC's internals are sufficient.
+	// Compare only the major and minor version. For differences between patch releases, it is enough that this package checks gRPC's
+	// internals at run time.
 	minor := version[:max(0, strings.LastIndexByte(version, '.'))]
 	in := &Internals{tested: slices.Contains(testedVersions, minor), log: log}
 	if !in.tested {

@@ -100,7 +100,7 @@ type Parser struct {
 	hasStreams atomic.Bool
 
 	large atomic.Int64 // number of calls with a large message
-	// writing is locked while frames are sent. It guards fromServer and windows.
+	// The mutex "writing" is held while HTTP/2 frames are sent. It guards the fields fromServer and windows.
 	writing sync.Mutex
 	windows []byte // WINDOW_UPDATE frames to send after the current frame
 

@@ -15,7 +15,7 @@ import (
 // can need gigabytes. Therefore they count towards the memory of the connection.
 
 const (
-	// Approximate memory of a queued message, in addition to its bytes.
+	// RequestOverhead and responseOverhead estimate how many bytes of memory a queued message needs beyond its payload.
 	RequestOverhead, responseOverhead = 64, 256
 	// uncountedQueues is how many bytes a gRPC call can queue before they count as additional memory use. The fixed memory estimate for
 	// each call, [limits.CallMemory], already includes these bytes.

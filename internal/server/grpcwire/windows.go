@@ -17,7 +17,7 @@ const (
 	windowUpdateBytes = frameHeader + 4
 )
 
-// largeMessage is a large message of a client. Its fields are guarded by Parser.mu.
+// largeMessage tracks the memory reservation for one large gRPC message from a client. Its fields are guarded by Parser.mu.
 type largeMessage struct {
 	cancel      context.CancelFunc  // ends the wait for memory; nil if the message did not wait
 	reservation *limits.Reservation // nil while the message waits for memory
@@ -148,7 +148,8 @@ func (i *Parser) setReservation(c *pendingCall, r *limits.Reservation) {
 	i.source.Count(i.memory)
 }
 
-// endLarge releases the memory of the large message of the call c, if any. The caller holds i.mu.
+// endLarge releases the memory that the call c has reserved for a large message. It does nothing if c has no such message. The caller
+// holds i.mu.
 func (i *Parser) endLarge(c *pendingCall) {
 	m := c.large
 	if m == nil {

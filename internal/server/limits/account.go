@@ -71,13 +71,13 @@ const (
 	causeMemory      = "clients use too much memory"
 )
 
-// acquireConnection counts the new connection c in l.connections, even if c must be refused. For a refused connection, it returns which
-// limit is exceeded, and that limit's value.
+// acquireConnection checks the new connection c against the server's limits. If c must be refused, it returns the name and the value of
+// the exceeded limit. It increments l.connections in either case.
 func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit int64) {
 	n, most := l.connections.Add(1), int64(l.opts.Connections)
 	if !l.addresses.acquire(address, 0) {
-		// This client address has too many connections, so close some and try again. Closed connections are still counted until their
-		// goroutines end. To compensate, the second attempt may exceed the limit by the number of closed connections.
+		// This client address has too many connections, so close some and try again. A closed connection still counts until its
+		// goroutine ends. So for the second attempt, raise the limit by the number of connections just closed.
 		closed := l.open.shedAtAddress(address, max(l.cfg.Connections/2, closeBatch))
 		if !l.addresses.acquire(address, closed) {
 			return causeAddress, int64(l.cfg.Connections)
@@ -119,8 +119,8 @@ func (c *Account) ID() gate.ConnID { return gate.ConnID(c.id) }
 // reading speed.
 const maxWrite = 256 << 10
 
-// Write writes p to w, which must send it on the connection. If the client does not read the data in
-// time, Write closes the connection.
+// Write sends p to the client, and closes the connection if the client does not read the data in time. w must be a writer for the
+// connection of c.
 func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 	for part := p; err == nil && (len(part) > 0 || n == 0); part = p[n:] {
 		var wrote int
@@ -143,7 +143,7 @@ func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }
 // size when they leave it.
 func (c *Account) AddQueued(bytes int64) { c.table.addUsed(c, bytes) }
 
-// ReceivedLarge records that the client has sent further bytes of a large request.
+// ReceivedLarge adds the given number to the count of bytes that this client has sent in large requests.
 func (c *Account) ReceivedLarge(bytes int64) { c.largeBytes.Add(bytes) }
 
 // ReceivedHTTP records that the client has sent bytes on an HTTP/1 connection.

@@ -34,8 +34,8 @@ type callerTable struct {
 
 func newCallerTable() *callerTable { return &callerTable{seed: maphash.MakeSeed()} }
 
-// lock locks and returns the table entry for key. A missing entry is created by evicting another
-// entry. The returned mutex must be unlocked after use.
+// lock returns the table entry for key, and the locked mutex that protects it. The caller must unlock the mutex. If key has no entry,
+// lock evicts another entry to create one.
 func (t *callerTable) lock(key uint64) (p *callerEntry, unlock *sync.Mutex) {
 	shard := &t.shards[key%tableShards]
 	set := &shard.places[key/tableShards%tableSets]
@@ -52,8 +52,8 @@ func (t *callerTable) lock(key uint64) (p *callerEntry, unlock *sync.Mutex) {
 	return oldest, &shard.mu
 }
 
-// key returns a number that identifies a caller, never 0. kind is 'u' for a
-// user, 't' for a token, 'a' for an address that is not an IP address.
+// key returns a nonzero hash that identifies a caller. kind says what the name refers to: 'u' for a user, 't' for a token, 'a' for a
+// non-IP address.
 func (t *callerTable) key(kind byte, name string) uint64 {
 	var h maphash.Hash
 	h.SetSeed(t.seed)

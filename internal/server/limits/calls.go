@@ -52,10 +52,10 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
-		// Wait for the rate limit before receiving the request, so that a large write holds no shared memory meanwhile.
+		// Wait for the rate limit before reading the request body, so that a large write uses no shared memory while it waits.
 		//
-		// Range requests are received first if their access token has its own rate limits. Their content decides which of these limits
-		// applies.
+		// The exception is a Range request whose access token has its own rate limits. The body decides which limit applies, so it is
+		// read first.
 		if isRange && l.hasOwnRate(s) {
 			decode = l.admitDecoded(ctx, s, decode)
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
@@ -123,8 +123,8 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 
 // ServeCalls serves a gRPC stream that carries many unary calls. The stream does not count towards Config.Streams.
 //
-// The callback must receive from its argument "requests". Receiving is not rate-limited, because each call is limited separately. The
-// callback must send on "responses", which detects a client that stops reading.
+// serve gets two views of the stream. It must receive on "requests", which has no rate limit because each call is limited separately.
+// It must send on "responses", which detects a client that stops reading.
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)

@@ -16,8 +16,8 @@ func (l *Limits) CallMemory(ctx context.Context) kvstream.Memory {
 	return callMemory{l.open.get(etcdapi.OriginOf(ctx).Conn)}
 }
 
-// callMemory reserves memory for calls in the account of their connection. If the connection has been closed, account is nil and
-// nothing is reserved.
+// callMemory reserves memory for calls, and counts it toward the memory use of their connection. If the connection has been closed,
+// account is nil and nothing is reserved.
 type callMemory struct{ account *Account }
 
 func (m callMemory) ReserveCall(requestBytes int) int64 {

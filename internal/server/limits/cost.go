@@ -56,8 +56,8 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report returns the resource usage of one client. It combines the current totals with the argument, which is the last periodic
-// measurement or nil.
+// report returns the resource usage of one client. It copies the last periodic measurement (the argument, which may be nil), and fills
+// in the current totals.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()

@@ -25,8 +25,8 @@ type elementCounter struct {
 	pool *Pool
 	// The field most limits the number of operations and conditions in one transaction. It is derived from the member's memory limit.
 	most int64
-	// nested is true if the JSON format allows nested transactions. In this case, every
-	// JSON object and array counts as an operation.
+	// nested is true if the request can contain nested transactions. The number of operations is then estimated by counting all JSON
+	// objects and arrays, at any depth.
 	nested bool
 
 	count             int64

@@ -61,8 +61,8 @@ func (a *Source) Count(n int64) (full bool) {
 	return a.setLocked(n)
 }
 
-// Register allows the server to close this source when partly received messages use too much memory. Call it once, when the source
-// first buffers data.
+// Register allows the server to close this Source's connection or request when partly received messages use too much memory. Call it
+// once, when the Source first buffers data.
 func (a *Source) Register() { a.limit.add(a) }
 
 // Enforce applies the server-wide memory limit for partly received messages. While the limit is exceeded, it closes connections and
@@ -90,7 +90,8 @@ func (a *Source) setLocked(n int64) (full bool) {
 	return a.limit.total.Add(change) > a.limit.max && change > 0
 }
 
-// Release removes the buffered bytes of this source from the total. Later bytes are not counted.
+// Release stops counting this connection or request body towards the memory limit for partly received messages. This applies both to
+// the bytes that are already buffered and to those that arrive later.
 func (a *Source) Release() {
 	a.mu.Lock()
 	a.setLocked(0)
@@ -152,8 +153,8 @@ type countedBody struct {
 	large  *largeBody // the same body if it can be large, otherwise nil
 }
 
-// jsonBufferFactor is the number of bytes in memory per received byte: the JSON decoder
-// doubles its buffer when it is full.
+// jsonBufferFactor estimates how many bytes of memory each received byte of JSON needs. It is 2 because the JSON decoder grows its
+// buffer by doubling.
 const jsonBufferFactor = 2
 
 var errIncompleteLimit = errors.New("request canceled: incomplete client requests use too much memory; try again")

@@ -43,7 +43,8 @@ type Options struct {
 	// the size of the member's data.
 	Stats   kv.StatsReporter
 	Cluster kv.Cluster
-	// TokenLimits returns the limits of the access token that mark identifies; see [kv.Capabilities.TokenLimits]. It may be nil.
+	// TokenLimits is an optional function that returns the limits of an access token, given the token's short ID. See
+	// [kv.Capabilities.TokenLimits].
 	TokenLimits func(mark uint64) (kv.TokenLimits, bool)
 	// Doctor may be nil.
 	Doctor wiring.Doctor
@@ -85,7 +86,7 @@ type Limits struct {
 	rejectedConnections atomic.Uint64
 }
 
-// New returns the limits of a server. The caller must call [Limits.Run].
+// New returns a Limits that enforces the limits in o for the clients of one server. The caller must call [Limits.Run].
 func New(o Options) *Limits {
 	l := &Limits{
 		User:        func(context.Context, gate.Credentials) kv.Caller { return kv.Caller{} },
@@ -123,7 +124,8 @@ func (l *Limits) Run(ctx context.Context) {
 // connection is closed.
 func (l *Limits) Go(f func()) { l.streamHandlers.Go(f) }
 
-// Wait waits for the goroutines of [Limits.Go], and for the handlers of aborted streams.
+// Wait blocks until all goroutines started with [Limits.Go] have ended. It also waits for handlers that are still running after their
+// stream was aborted.
 func (l *Limits) Wait() { l.streamHandlers.Wait() }
 
 // Usage describes the resources that all clients use.
@@ -156,8 +158,8 @@ func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 	}
 }
 
-// callerShed logs that the server has closed connections of the caller s. The server does this to its heaviest caller when it reaches
-// its limit for connections or memory.
+// callerShed logs that the server has closed connections of the client s. When the server reaches its limit for connections or memory,
+// it closes connections of the client that uses the most.
 func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	if who := s.largest.owner.Load(); who == nil || who.lastShed.due() {
 		l.log.Warn("closed connections of the caller that uses the most", "cause", cause, "caller", s.largest.callerName(),

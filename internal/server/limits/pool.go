@@ -92,7 +92,8 @@ func (p *Pool) shareOf(size int64) int64 {
 	return min(size, p.max)
 }
 
-// TryReserve reserves memory for a call on c, which may be nil. It returns nil if too little memory is free.
+// TryReserve reserves size bytes for a call, without waiting. It returns nil if too little memory is free. c is the memory account of
+// the call's connection, and may be nil.
 func (p *Pool) TryReserve(c *Account, size int64) *Reservation {
 	share := p.shareOf(size)
 	if !p.free.TryAcquire(share) {
@@ -122,8 +123,8 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 	return p.add(c, size, share), nil
 }
 
-// joinQueue makes the calls from one client address take turns at requesting memory from the pool. Acquire the returned semaphore
-// before requesting memory. Call the returned function afterwards.
+// joinQueue lets only one call per client address request memory from the pool at a time. To wait for your turn, acquire the semaphore
+// "first". Call leave when you no longer need the semaphore.
 func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

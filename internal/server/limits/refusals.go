@@ -98,8 +98,8 @@ var refusalTexts = []struct {
 	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
 }
 
-// Failed is called when the server has admitted a request, but the request has then failed. It counts errors that refuse the request,
-// such as an exceeded quota or a missing permission. It ignores other errors.
+// Failed is called when a request fails after it has passed the server's limits. It counts the error only if it is a refusal, such as
+// an exceeded quota or a missing permission.
 func (l *Limits) Failed(c gate.Client, err error) {
 	if kv.CodeOf(err) == kv.ResourceExhausted {
 		_ = l.reject(l.recognize(c), err)

@@ -18,9 +18,10 @@ const (
 	// with open streams are never evicted. Each of these callers needs a connection, and the memory limit bounds the number of
 	// connections.
 	maxCallers, maxTokens = 1 << 14, 1 << 15
-	// evictionSample is the number of callers that a full registry examines to choose one for eviction.
+	// evictionSample is how many callers are compared when the callerRegistry is full and must drop one. The caller with the fewest
+	// requests is dropped.
 	evictionSample = 16
-	// rateInterval is the time during which a rate is measured.
+	// rateInterval is the period over which each caller's request rate is measured.
 	rateInterval = 2 * time.Second
 	// forgetAfter is the time after which an inactive caller is removed.
 	forgetAfter = time.Hour

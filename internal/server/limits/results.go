@@ -39,8 +39,8 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	}
 	m := l.memoryOf(from)
 	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
-	// For the JSON gateway, keep the memory reserved until the HTTP response is sent. Pool.releaseConn releases it then, so the
-	// returned function does nothing. This works only while the connection is still open.
+	// The JSON gateway needs the memory until it has sent the HTTP response. Pool.releaseConn frees it then, so return a release
+	// function that does nothing. If the connection is already closed, return the real one.
 	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
 		return func() {}, nil
 	}

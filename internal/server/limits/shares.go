@@ -94,8 +94,8 @@ func (all callerShares) heaviest() *callerShare {
 	return most
 }
 
-// busiest returns the active connections of the caller that has the largest number of them. A connection is active while it has calls
-// in progress. The result is empty unless that number exceeds closeBatch.
+// busiest finds the caller with the most active connections, and returns these connections. A connection is active while it has calls
+// in progress. The result is empty if no caller has more than closeBatch of them.
 func (t *connTable) busiest() *callerShare {
 	shares, _, _ := t.sum()
 	most := new(callerShare)
@@ -164,8 +164,8 @@ func (t *connTable) reportShed(s *callerShare, cause string, closed int) int {
 type scarcity struct {
 	// A client counts as a heavy user if it uses at least threshold bytes of memory. This is half of what the largest client uses.
 	threshold int64
-	// heavy has an entry for each caller whose total memory use reaches the threshold. The value is the memory use of that caller's
-	// largest connection.
+	// heavy lists the callers that use at least scarcity.threshold bytes of memory in total. It maps each of them to the memory use of
+	// its largest connection.
 	heavy map[uint64]int64
 }
 
@@ -184,9 +184,9 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether the connection c may open another stream or watch. While memory is scarce, it refuses the large connections of
-// the callers that use the most memory. Their small connections are still admitted, because these may belong to another application
-// with the same credentials.
+// admit reports whether the connection c may open another stream or watch. While memory is scarce, it restricts the callers that use
+// the most memory. Such a caller is refused only on connections that use much memory. Its other connections may belong to another
+// application with the same credentials.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {
 		return true
@@ -197,8 +197,8 @@ func (t *connTable) admit(c *Account) bool {
 		}
 		return c.usage.bytes() < s.threshold
 	}
-	// t.scarce can be outdated: a fast client can use up the memory budget before limitMemory runs again. So also check the current
-	// memory use.
+	// The last run of limitMemory found enough free memory, but a fast client may have used up the budget since then. So also check the
+	// current memory use.
 	used := t.used.Load()
 	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
 }

@@ -30,7 +30,8 @@ type connTable struct {
 
 	// closing is the number of connections that were closed because of a limit, but still use memory.
 	closing atomic.Int64
-	// lastSearch is the last time at which shedAtAddress scanned the connections and found none to close, or nil.
+	// lastSearch is when shedAtAddress last searched in vain for connections to close, or nil if it never has. The next search is
+	// allowed only after searchPause.
 	lastSearch atomic.Pointer[time.Time]
 
 	mu   sync.Mutex
@@ -169,7 +170,7 @@ func (t *connTable) closeIdle(size int64) (closed int) {
 	return t.closeFirst(idle, size)
 }
 
-// newConnTime is how long a connection counts as new. A short request can finish in this time.
+// newConnTime is how long a new connection is safe from being closed by closeBusy. This gives a short request time to finish.
 const newConnTime = time.Second
 
 func (c *Account) isNew() bool { return time.Since(c.opened) < newConnTime }
@@ -196,7 +197,8 @@ func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
 	return closed
 }
 
-// limitMemory sets the total memory budget of all clients, in bytes. If they use more, it closes connections and returns their number.
+// limitMemory sets the total memory budget of all clients, in bytes. If the clients exceed the budget, it closes connections. It
+// returns the number of closed connections.
 func (t *connTable) limitMemory(budget int64) (closed int) {
 	t.budget.Store(budget)
 	if t.changed.Swap(false) {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxRateDelay is the longest time for which a token's rate limit delays a request. It is above 1 s, because requests wait that
-	// long at the lowest possible rate limit. It is below 2 s, because the Python and TypeScript clients then try another member.
+	// maxRateDelay is the longest time for which a token's rate limit delays a request. It must exceed 1 s, which is the normal wait at
+	// the lowest possible rate limit. It must stay below 2 s, after which the Python and TypeScript clients try another member.
 	maxRateDelay = 1500 * time.Millisecond
 	// minTokenBurst is the minimum number of requests that a token may send at once. One command can need several requests,
 	// and should run without a delay even at the lowest rate.

@@ -138,7 +138,7 @@ func (a *requestFilter) allowsHost(r *http.Request, host string) bool {
 		return true
 	}
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
-	// Names below localhost are addresses of this machine (RFC 6761, section 6.3).
+	// A name such as app.localhost always refers to this machine (RFC 6761, section 6.3).
 	if host == "" || host == "localhost" || strings.HasSuffix(host, ".localhost") {
 		return true
 	}
@@ -153,7 +153,8 @@ func (a *requestFilter) allowsHost(r *http.Request, host string) bool {
 	return false
 }
 
-// matchesHost reports whether host matches name, which may be * or start with "*.".
+// matchesHost reports whether host matches the pattern in name. The pattern is an exact host name, "*" for all hosts, or a wildcard
+// such as "*.example.com".
 func matchesHost(name, host string) bool {
 	if parent, ok := strings.CutPrefix(name, "*"); ok && (parent == "" || parent[0] == '.') {
 		return strings.HasSuffix(host, parent)

@@ -139,8 +139,8 @@ func copiesData(m Member) bool {
 	return s.Member != 0 && s.Cluster == 0
 }
 
-// RequireAuth adds a check to /readyz that fails until authentication is enabled. Use it if the server is configured to require
-// authentication, because such a server answers only health checks and version requests before then.
+// RequireAuth makes /readyz fail until authentication is enabled. Use it for a server that is configured to require authentication.
+// While authentication is still off, such a server answers only health checks and version requests.
 func (r *Readiness) RequireAuth(guard kv.Authorizer) {
 	r.ready = append(r.ready, check{"authentication", func(context.Context) checkResult {
 		if guard.Auth().Enabled {
@@ -217,7 +217,7 @@ func firstFailure(ctx context.Context, checks []check) error {
 // installChecks serves health checks under a path such as /readyz. /readyz runs all checks, except those in the query parameter
 // "exclude".
 //
-// /readyz/NAME runs a single check. If the argument "alone" has a check with this name, that variant is used.
+// /readyz/NAME runs a single check. For these paths only, each check in the last argument replaces the normal check of the same name.
 func installChecks(routes *router.Router, path string, checks []check, alone ...check) {
 	routes.Public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]

@@ -100,7 +100,7 @@ func (h *HealthService) List(ctx context.Context, in *healthpb.HealthListRequest
 	return h.Server.List(ctx, in)
 }
 
-// Run updates the status until ctx ends, and then reports all services as not serving.
+// Run keeps the status of the gRPC health service up to date. When ctx ends, it reports all gRPC services as not serving.
 func (h *HealthService) Run(ctx context.Context) {
 	m := h.ready.member
 	changes := make(chan struct{}, 1)

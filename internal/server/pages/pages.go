@@ -41,8 +41,8 @@ func AddIndex(routes *router.Router, withConsole bool) {
 	}))
 }
 
-// addConsole adds the files of the console and the page /. This page redirects browsers to the console, and calls index for
-// other clients.
+// addConsole registers the HTTP handlers for the web console and for the path "/". At "/", browsers are redirected to the console, and
+// other clients are served by index.
 func addConsole(add func(pattern string, h http.HandlerFunc), index http.HandlerFunc) {
 	add(console.Path, console.Handler())
 	add(strings.TrimSuffix(console.Path, "/"), console.Redirect)

@@ -42,7 +42,8 @@ func AddProfiles(p *router.Router) {
 	}
 }
 
-// recordingPage returns a page that records the process for the requested number of seconds.
+// recordingPage returns an HTTP handler that profiles or traces this process. The handler calls start, waits for the duration that the
+// request specifies, and calls stop.
 func recordingPage(start func(io.Writer) error, stop func(), defaultDuration time.Duration) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		setContentType(w, binaryType)

@@ -59,7 +59,7 @@ type Starting struct {
 	opening   sync.Map // the connections that have neither ended nor completed the HTTP/2 handshake
 }
 
-// NewStarting serves the listeners in cfg.Listeners.
+// NewStarting starts a temporary server on cfg.Listeners, which answers clients while the member is still starting.
 func NewStarting(cfg StartingConfig) *Starting {
 	s := new(Starting)
 	s.SetReason("the member is starting")

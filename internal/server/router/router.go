@@ -72,8 +72,8 @@ func (p *Router) Public(pattern string, h http.HandlerFunc) {
 	p.mux.HandleFunc(pattern, h)
 }
 
-// RequireMethodRights registers a handler that forwards requests to gRPC methods. These methods
-// check the rights of the caller.
+// RequireMethodRights registers h without adding a permission check. Use it for a handler that forwards requests to gRPC methods, which
+// check the caller's rights themselves.
 func (p *Router) RequireMethodRights(pattern string, h http.Handler) {
 	p.requirements[pattern] = "method"
 	p.mux.Handle(pattern, h)

@@ -92,8 +92,8 @@ func load(now, before *kv.CallStats, took time.Duration) (all, failed float64, p
 	return rate(float64(calls.Count())), rate(float64(now.Failed - before.Failed)), calls.Quantile(0.99).Microseconds()
 }
 
-// Recent returns the recorded samples of the member's load, oldest first. Unless the newest one was just recorded, it appends a sample that
-// covers the time since then.
+// Recent returns the recorded samples of the member's load, oldest first. The result ends with an extra sample for the time since the
+// last recording, unless that time is very short.
 func (r *Recorder) Recent() wire.Samples {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -43,10 +43,11 @@ func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	return all
 }
 
-// Adopt returns a client's updated list of trusted CAs after a verified TLS handshake with a member. The list starts with the CAs that
-// the member's certificate announces.
+// Adopt returns the CAs that a client should trust after a verified TLS handshake with a member. The result starts with the CAs that
+// are listed in the member's certificate.
 //
-// The client also keeps trusting the CA that signed this certificate, and all newer CAs. The member may not know the newer ones yet.
+// From the client's current list, Adopt keeps the CA that signed this certificate. It also keeps all newer CAs, because the member may
+// not know them yet.
 func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x509.Certificate) {
 	if len(state.VerifiedChains) == 0 {
 		return trusted
@@ -58,8 +59,8 @@ func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x50
 	}
 	candidates := slices.Concat(trusted, state.PeerCertificates[1:])
 	for _, uri := range chain[0].URIs {
-		// The URI identifies a CA certificate only by the hash of its public key. Verify the certificate's self-signature too, to be
-		// sure that nobody has altered the other fields.
+		// Find the CA certificate that this URI in the server's certificate refers to. The URI contains only a hash of the CA's public
+		// key. So also verify the CA certificate's self-signature, which proves that its other fields are unaltered.
 		at := slices.IndexFunc(candidates, func(c *x509.Certificate) bool {
 			return PinOf(c).uri().String() == uri.String() && c.CheckSignatureFrom(c) == nil
 		})

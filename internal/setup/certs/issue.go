@@ -33,7 +33,7 @@ const (
 	CertificateLifetime = 365 * 24 * time.Hour
 )
 
-// clockSkew is subtracted from the start of the validity, because clocks differ between machines.
+// clockSkew is how far a new certificate is backdated, so that machines whose clocks are behind accept it.
 const clockSkew = time.Hour
 
 // maxCommonName is the maximum size of a common name (RFC 5280, appendix A.1, ub-common-name).
@@ -54,8 +54,8 @@ type Authority struct {
 	all  []*x509.Certificate // the content of ca.pem; only [Keys.Authority] sets it
 }
 
-// NewAuthority creates a certificate authority with the files ca.pem and ca.key in dir. It creates
-// dir if needed. If a file exists, it is not changed, and the error wraps [fs.ErrExist].
+// NewAuthority creates a certificate authority, and saves it in dir as ca.pem and ca.key. It creates dir if needed. It never overwrites
+// these files: if either exists, the error wraps [fs.ErrExist].
 func NewAuthority(dir, name string, life time.Duration) (*Authority, error) {
 	a, err := newAuthority(name, life)
 	if err != nil {

@@ -35,8 +35,9 @@ type format struct {
 
 // The prefixes of join tokens and login codes.
 //
-// Neither kind may be accepted as an access token. Starting with kv.TokenPrefix ensures this: members then check the length, and reject
-// both kinds. Other text is looked up by its hash, which could succeed for a join token; see [Token.Entries].
+// Both start with kv.TokenPrefix, so that they cannot be used as access tokens: a member rejects a token with that prefix and the wrong
+// length. Without the prefix, the member would just look up the token's hash. It could find a match, because join tokens are stored as
+// access tokens; see [Token.Entries].
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"
@@ -113,7 +114,7 @@ func (r *reader) addrs() (all []string) {
 	return all
 }
 
-// complete reports whether all fields were valid, and nothing follows them.
+// complete reports whether r has decoded its whole input without an error.
 func (r *reader) complete() bool { return !r.failed && len(r.rest) == 0 }
 
 func isAddr(addr string) bool {

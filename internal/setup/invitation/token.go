@@ -15,12 +15,13 @@ const MaxUses = 16
 
 var joinFormat = format{JoinPrefix, "join token", "copy the complete token again, or run 'concord cluster invite' for a new one"}
 
-// Target describes how to reach and recognize a cluster.
+// Target contains the addresses of a cluster, and the data needed to verify that the right cluster answers there.
 type Target struct {
 	Cluster kv.ClusterID
 	// Pin is the SHA-256 of the public key of the cluster's authority.
 	Pin [sha256.Size]byte
-	// Endpoints contains client addresses of members. The encoded form omits the addresses that exceed its size limit.
+	// Endpoints contains client addresses of members. When the Target is encoded, the list is shortened if necessary to fit a size
+	// limit.
 	Endpoints []string
 }
 
@@ -56,7 +57,7 @@ func (t *Token) Encode() string {
 	return joinFormat.encode(append(binary.BigEndian.AppendUint64(b, uint64(t.Expires.UnixMilli())), byte(t.Uses)))
 }
 
-// ParseToken decodes a join token. Its errors never quote text, which contains a secret.
+// ParseToken decodes a join token. The token contains a secret, so error messages never include the input.
 func ParseToken(text string) (Token, error) {
 	r, err := joinFormat.decode(text)
 	if err != nil {
@@ -95,7 +96,7 @@ func (l *Login) Encode() string {
 	return loginFormat.encode(append(l.append(nil), l.Token[len(kv.TokenPrefix):]...))
 }
 
-// ParseLogin decodes a login code. Its errors never quote text, which contains a secret.
+// ParseLogin decodes a login code, as printed by 'concord token create --login'. The code contains a secret, so errors never quote it.
 func ParseLogin(text string) (Login, error) {
 	r, err := loginFormat.decode(text)
 	if err != nil {

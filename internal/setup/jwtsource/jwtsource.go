@@ -24,7 +24,8 @@ const githubURL, githubToken = "ACTIONS_ID_TOKEN_REQUEST_URL", "ACTIONS_ID_TOKEN
 // Source returns the current JWT.
 type Source func(context.Context) (string, error)
 
-// Open returns the source for file:PATH, env:VARIABLE or github:AUDIENCE. It fails if the source cannot work in this process.
+// Open returns a [Source] of JWTs. spec says where they come from: file:PATH, env:VARIABLE or github:AUDIENCE. Open fails if that place
+// is unavailable, for example if the file is missing.
 func Open(spec string) (source Source, err error) {
 	kind, argument, _ := strings.Cut(Absolute(spec), ":")
 	switch {

@@ -54,8 +54,8 @@ func (p *Profile) InheritedCaller() (Caller, error) {
 	return c, nil
 }
 
-// InheritCaller replaces the credentials in p by those from the flags of a parent concord command, if any. For example, if the parent
-// uses a restricted token, its child process must not use the profile's token. After an error, p has no user and no token.
+// InheritCaller makes p use the credentials that a parent concord command got from its flags, if any. So if the parent runs with a
+// restricted token, its child process does not fall back to the profile's token. After an error, p has no user and no token.
 func (p *Profile) InheritCaller() error {
 	c, err := p.InheritedCaller()
 	if c.Cert != nil {

@@ -34,13 +34,14 @@ const (
 	maxBytes  = 1 << 20
 )
 
-// Profile is the content of a profile. It contains no password.
+// Profile contains what a client needs to connect to a cluster: addresses, trusted certificates and credentials. It never contains a
+// password.
 type Profile struct {
 	Version   int      `json:"version"`
 	Cluster   string   `json:"cluster"`
 	ClusterID string   `json:"cluster_id"`
 	Endpoints []string `json:"endpoints"`
-	// Authorities contains certificates as PEM. If it is empty, the system's authorities are used.
+	// Authorities contains the trusted CA certificates in PEM format. If it is empty, the system's CAs are used.
 	Authorities string `json:"authorities,omitempty"`
 	ServerName  string `json:"server_name,omitempty"`
 	Token       string `json:"token,omitempty"`
@@ -74,7 +75,7 @@ func Dir() (string, error) {
 	return filepath.Join(base, "concord", "profiles"), nil
 }
 
-// Names returns the sorted names of the profiles of this user. A user without an accessible directory has none.
+// Names returns the sorted names of the current user's profiles. It returns nil if the profile directory is missing or unreadable.
 func Names() (names []string) {
 	dir, err := Dir()
 	if err != nil {

@@ -42,8 +42,8 @@ type Replacement struct {
 // ReadReplacement reads the new CA certificates and root token that a member has saved after a key rotation. dir is the member's
 // settings directory.
 //
-// The second argument lists the CAs that the caller trusts. r.Authorities is this list with the new CAs added and the replaced ones
-// removed. ok is true if any CA was removed.
+// Pass the CAs that are trusted so far. r.Authorities contains these CAs, plus the new ones, minus those that the rotation has
+// replaced. ok is true if the rotation has replaced any of them.
 func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
@@ -62,8 +62,8 @@ func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	return r, err == nil && len(others) < len(had)
 }
 
-// memberDir returns the settings directory of the local member to which the profile p belongs. It derives the directory from the
-// location of p's file. For other profiles, it returns "".
+// memberDir returns the settings directory of the member on this machine that owns the profile p, judging by p.Path. It returns "" if p
+// is not a member's profile.
 func (p *Profile) memberDir() string {
 	switch dir := filepath.Dir(p.Path); {
 	case dir == SystemDir:

@@ -153,8 +153,8 @@ func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members [
 // ask fetches the key rotation status of the member p, and stores it in p. It tries all of p's addresses, and remembers one that
 // responds.
 //
-// New secrets are later sent only to that address. Another address could by now belong to a different machine, which could authenticate
-// with the old cluster secret.
+// New secrets are later sent only to that address. p's other addresses may now belong to a different machine that still knows the old
+// cluster secret.
 func (s *service) ask(ctx context.Context, p *participant) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -214,8 +214,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// A member could not send the new cryptographic keys to the others. Blame the receivers, because the sender is known to be
-			// reachable. The user may be advised to exclude the blamed members from the key rotation.
+			// Sending the new cryptographic keys has failed. The sender is known to be reachable, so the error lists the receivers as
+			// the failed members. The user may then be advised to exclude them from the key rotation.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))
@@ -267,8 +267,8 @@ func (s *service) share(ctx context.Context, v version, skip []string) error {
 	return each(members, func(p *participant) error { return s.send(ctx, p, request{Keys: &stored.Next}) })
 }
 
-// check returns an error unless the member p has completed the key rotation v. p must report only the new keys, and must reject test
-// connections that use an old cluster secret.
+// check returns an error unless the member p has completed the rotation to the key version v. The member must report only the new keys.
+// It must also reject a test connection that uses an old cluster secret.
 func (s *service) check(ctx context.Context, p *participant, v version) error {
 	if keys := &p.report.Keys; !slices.Equal(keys.Secrets, []string{v.Secret}) || !slices.Equal(keys.Authorities, []string{v.Authority}) {
 		return errors.New("still uses an old key")

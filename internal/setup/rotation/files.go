@@ -24,10 +24,10 @@ const (
 	secretFile  = "secret"
 )
 
-// Files manages the files with a machine's cluster secret and certificate authority.
+// Files manages the files that hold a machine's cluster secret and certificate authority.
 //
-// The running member may not write to the directory with the original files. A key rotation therefore saves the new secrets in a second
-// directory, in state.json. All other files in the second directory are generated from state.json.
+// The original files are in a directory that is read-only for the running member. A key rotation therefore saves the new secrets in the
+// file state.json of a second directory. All other files there are generated from state.json.
 type Files struct {
 	disk           vfs.FS // for the directory rotated
 	first, rotated string
@@ -75,7 +75,8 @@ func (f *Files) Closed() bool {
 	return s != nil && s.Next.Version.Now && s.Phase < authorityRetired
 }
 
-// load returns the member's rotation state. Before the first rotation, that state contains only the keys that the setup has written.
+// load returns the state of this member's key rotation. Before the first rotation, the result contains only the cluster secrets and the
+// certificate authority from the member's initial setup.
 func (f *Files) load() (state, error) {
 	if s := f.state.Load(); s != nil {
 		return *s, nil

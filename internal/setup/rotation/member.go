@@ -19,8 +19,8 @@ import (
 // Config describes the keys of a member.
 type Config struct {
 	Cluster, Name string
-	// Files manages the files with the member's cryptographic keys. It is nil if the member cannot rotate these keys. The next three
-	// fields then give the reason, and the configured paths of the keys, if any.
+	// Files manages the files with the member's cryptographic keys. It is nil if the member cannot rotate these keys. Refusal then
+	// gives the reason, and SecretFile and AuthorityDir contain the configured key paths, if any.
 	Files                             *Files
 	Refusal, SecretFile, AuthorityDir string
 	// Certificate returns the TLS certificate chain that the member presents to clients. The field is nil if the member has no
@@ -195,7 +195,8 @@ func (s *service) Report() *kv.KeyReport {
 	secretFile, authorityDir := s.SecretFile, s.AuthorityDir
 	if s.Files != nil {
 		secretFile, authorityDir = s.Files.SecretFile(), s.Files.Dir()
-		// After a key rotation, the key files need no check, because the member rewrites them from state.json at its next start.
+		// If a key rotation has saved state.json, skip the validation of the secret and CA files below. The member rewrites these files
+		// from state.json at its next start.
 		if stored := s.Files.state.Load(); stored != nil {
 			keys.Pending, keys.Transition = stored.Phase < checked, stored.Phase == secretRetired && !stored.Next.Version.Now
 			return &keys

@@ -23,7 +23,8 @@ type report struct {
 	Token string `json:"token,omitempty"`
 }
 
-// participant is a member that has responded at the peer address addr.
+// participant is a member that takes part in a key rotation, with its progress report. addr is the peer address at which it has
+// responded.
 type participant struct {
 	kv.Member
 	addr   string
@@ -56,8 +57,8 @@ func recipients(members []participant) string {
 // decision is the next step of a rotation.
 type decision struct {
 	step kv.KeyRotationStep
-	// version identifies the newest key rotation that any member knows. The field "create" is true if this step must start a new
-	// rotation instead of continuing that one.
+	// version identifies the newest key rotation that any member knows. The step continues that rotation, or starts a new one if
+	// decision.create is true.
 	version version
 	create  bool
 	now     bool // the rotation that the step creates or continues has no transition period
@@ -114,8 +115,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	return d, nil
 }
 
-// obsoleteTokens returns the access tokens that a key rotation must revoke: all join tokens, and all root tokens of machines except the
-// current one of each member.
+// obsoleteTokens returns the access tokens that a key rotation must revoke. These are all join tokens, and the machines' old root
+// tokens. Each member keeps only its current root token.
 func obsoleteTokens(v version, members []participant, tokens []kv.AccessToken) []kv.AccessToken {
 	current := map[string]bool{}
 	for _, p := range members {
@@ -135,8 +136,8 @@ func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
 	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool { return machine == "" || t.MachineName() != machine })
 }
 
-// strangers returns the names of members whose machines have no root token. These may be removed machines that have joined again. A
-// removal revokes the machine's token, but the machine still knows the cluster secret.
+// strangers returns the names of members whose machines have no root token. Such a machine may have been removed, which revokes its
+// token. It can still rejoin, because it knows the cluster secret.
 func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
 	seen := map[string]int{}
 	for _, p := range members {

@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Fingerprints returns a hash of each secret, and of the public key of each authority. authorities must be a valid PEM text.
+// Fingerprints returns one hash per secret, followed by one hash per certificate authority (CA). A CA's hash covers only its public
+// key. The second argument must contain the CA certificates as valid PEM.
 func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte) {
 	for _, text := range secrets {
 		all = append(all, secret.Fingerprint(text))
@@ -79,11 +80,11 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	return nil
 }
 
-// replaceOldTokens repeats the token revocations of the last key rotation, if a recovery from older data has undone them. This member's
-// root token is replaced. Join tokens and the tokens of removed machines are revoked.
+// replaceOldTokens handles a recovery from data that is older than the last key rotation. Such data contains tokens that the rotation
+// had revoked. The method replaces this member's root token again, and revokes the join tokens and the tokens of removed machines.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
-	// Compute the ID of the current token, so that this token is not revoked by mistake. keys.Replaced lists it together with the old
-	// tokens.
+	// keys.Replaced lists not only the old tokens to revoke, but also this member's current root token. Compute the current token's ID,
+	// so that the code below can spare it.
 	current, invalid := kv.ParseSecretToken(keys.Token)
 	if keys.Phase != checked || invalid != nil {
 		return nil

@@ -21,7 +21,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// phase is the progress of one member in a rotation. Its numeric values are stored in files and sent in messages, so they must not change.
+// phase says how far one member has come in a rotation of the cluster's cryptographic keys. The numeric values are stored in files and
+// sent in messages, so they must not change.
 type phase int
 
 const (
@@ -42,7 +43,7 @@ type version struct {
 	// Secret and Authority are the IDs of the new keys.
 	Secret    string `json:"secret"`
 	Authority string `json:"authority"`
-	// Recipients lists the members that were sent the new cluster secret and certificate authority. It contains their sorted IDs; see
+	// Recipients contains the sorted IDs of the members to which the new cluster secret and certificate authority were sent; see
 	// [recipients].
 	Recipients string `json:"recipients,omitempty"`
 }

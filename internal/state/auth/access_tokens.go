@@ -68,8 +68,8 @@ func (t *Tables) findAccessToken(id kv.TokenID) *accessToken {
 	return nil
 }
 
-// UseAccessToken returns the caller that an access token identifies, and records
-// hour as the time of its last use. ok is false if the token does not exist.
+// UseAccessToken returns the caller that an access token identifies, and updates the time of the token's last use. Pass the current
+// time as an [Hour] value. ok is false if the token does not exist.
 func (t *Tables) UseAccessToken(id kv.TokenID, hour int64) (c kv.Caller, ok bool) {
 	a := t.findAccessToken(id)
 	if a == nil {
@@ -205,8 +205,8 @@ func (t *Tables) RevokeAccessToken(id kv.TokenID) (*Tables, error) {
 	return t.withoutAccessTokens(func(other *accessToken) bool { return other == a }), nil
 }
 
-// hasPermanentRoot reports whether the user root has the role root, or an access token without
-// expiry or suspension has this role. It ignores the token in the argument excluded, which can be nil.
+// hasPermanentRoot reports whether a permanent credential has the role root. That credential can be the user "root", or an access token
+// that never expires and is not suspended. The token passed as the argument does not count; pass nil to count all.
 func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
 	if u := t.findUser([]byte(kv.RootName)); u != nil && u.grants.root {
 		return true
@@ -366,8 +366,7 @@ func (t *Tables) AccessTokens() []kv.AccessToken {
 	return list
 }
 
-// CopyLastUsed copies the times at which access tokens were last used from old to t. Call it
-// when a snapshot replaces the tables.
+// CopyLastUsed copies each access token's time of last use from old to t. Call it when t was loaded from a snapshot and replaces old.
 func (t *Tables) CopyLastUsed(old *Tables) {
 	for _, a := range t.accessTokens.list {
 		if before := old.findAccessToken(a.id); before != nil {

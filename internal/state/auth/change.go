@@ -10,7 +10,8 @@ import (
 // Op is the type of a [Change]. The numbers are part of the log format.
 type Op uint8
 
-// The types of changes. Each comment lists the fields of [Change] that the type uses.
+// These operations change users, roles, permissions, or whether authentication is enabled. The comment on each line lists the fields of
+// [Change] that the operation uses.
 const (
 	Enable Op = iota + 1
 	Disable

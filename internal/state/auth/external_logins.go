@@ -74,7 +74,7 @@ func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Su
 	return s
 }
 
-// IsExternal reports whether the caller has a valid external login.
+// IsExternal reports whether the caller has a valid login that is based on a JWT from an external identity provider.
 func (s *Subject) IsExternal() bool { return s.external != nil }
 
 // ExplainRules is like [Tables.Explain], but for an external caller whose JWT matches the login rules with the given serial numbers.

@@ -25,8 +25,8 @@ const (
 	issuerClockLead = 60_000
 )
 
-// Offboarded reports whether a JWT must be refused because it may be older than its owner's logout; see [Tables.LogOut]. The arguments
-// are the owner's name and the JWT's issue time. A JWT dated shortly after the logout is also refused, because the issuer's clock may
+// Offboarded reports whether a JWT must be refused because its user was logged out after it was issued; see [Tables.LogOut]. name is
+// the user, and issuedAt is the JWT's issue time. A JWT dated shortly after the logout is also refused, because the issuer's clock may
 // be ahead; see issuerClockLead.
 func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	identity := trust.Identity(name)
@@ -59,7 +59,8 @@ func (t *Tables) loginIsRoot(token *LoginToken) bool {
 	return u != nil && u.grants.root
 }
 
-// ruleNames returns "rule:NAME" for each rule that the caller's external login has matched.
+// ruleNames returns "rule:NAME" for each login rule that the caller's JWT has matched. It returns nil if the caller has not logged in
+// with a JWT.
 func (s *Subject) ruleNames() (names []string) {
 	if s.external != nil {
 		for _, r := range s.tables.resolve(s.external.rules) {
@@ -69,8 +70,8 @@ func (s *Subject) ruleNames() (names []string) {
 	return names
 }
 
-// Identities returns the known JWT identities that match the given name; see [trust.Selects]. An identity is known if it appears in t
-// or in a current login. For a mistyped name the result is empty, so the operator is not told that a revocation has succeeded.
+// Identities returns the JWT identities that match the name who; see [trust.Selects]. It finds only identities that appear in t or in a
+// current login. A mistyped name thus finds nothing, so that revoking it is not reported as a success.
 func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	add := func(names ...string) {
 		for _, name := range names {

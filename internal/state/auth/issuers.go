@@ -173,8 +173,8 @@ func (t *Tables) setIssuer(old, next *issuer) error {
 	case old.SameAs(next.Issuer):
 		next.lineage = old.lineage
 	default:
-		// The settings of the issuer have changed. Give each of its rules a new serial number, because this ends all logins that were
-		// accepted under the old settings.
+		// The settings of the JWT issuer have changed, so end all logins that were accepted under the old settings. A login is tied to
+		// the serial numbers of the rules that it matched, so give the issuer's rules new numbers.
 		t.editRules(func(r *rule) bool {
 			if r.Issuer == old.Name {
 				r.Serial = t.nextNumber()

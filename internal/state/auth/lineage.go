@@ -63,8 +63,8 @@ func tokenLineage(a *accessToken, find func(name string) *accessToken, depth int
 	return l.with(a.name)
 }
 
-// creatorLineage reconstructs the chain of creators for a token that was created at feature level 3. Such a token records only the
-// name of its direct creator.
+// creatorLineage returns who created an access token, who created that creator, and so on. It is for tokens from feature level 3, which
+// store only the name of their direct creator.
 func creatorLineage(a *accessToken, find func(name string) *accessToken, depth int) lineage {
 	creator := find(a.creator)
 	stillExists := creator != nil && creator != a && creator.created <= a.created // a newer token only has the same name
@@ -87,7 +87,7 @@ func qualified(name string) string {
 	return userPrefix + name
 }
 
-// tokenFinder returns a function that finds a token by its [kv.TokenUser].
+// tokenFinder returns a function that looks up an access token by a name of the form "token:NAME"; see [kv.TokenUser].
 func (t *Tables) tokenFinder() func(string) *accessToken {
 	var byName map[string]*accessToken
 	return func(name string) *accessToken {
@@ -123,8 +123,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	if a.lineage != nil {
 		return
 	}
-	// A new machine's root token inherits the list of creators from the join token that the machine has used. That join token is
-	// already deleted. So copy the list from the placeholder token that reserves the machine's name during the join.
+	// The root token of a new machine must get the same lineage (list of creators) as the token with which the machine joined. That
+	// join token is already deleted. So take the lineage from the temporary token that reserves the machine's name during the join.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage
@@ -132,8 +132,9 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	}
 }
 
-// RecordPasswordSetter records who has set a user's password: the caller, the creator of the caller's credential, and so on. It does
-// nothing unless c adds a user or sets a password. It modifies t in place, so call it only on a fresh result of [Tables.With].
+// RecordPasswordSetter records who has set a user's password, if c adds a user or sets a password. It stores a chain of names: the
+// caller, whoever created the caller's credential, and so on. It modifies t in place, so call it only on a fresh result of
+// [Tables.With].
 func (t *Tables) RecordPasswordSetter(c *Change, caller *Subject) {
 	u := t.findUser([]byte(c.Name))
 	setsPassword := c.Op == SetPassword && !u.noPassword

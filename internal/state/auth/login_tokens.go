@@ -41,8 +41,8 @@ type LoginToken struct {
 // LoginTokens is the set of login tokens. Only one goroutine may change it. Any
 // goroutine may read the result of [LoginTokens.Copy].
 type LoginTokens struct {
-	// External contains the logins with external identities. They have their own set with its own limits, so that they cannot
-	// displace the login of a user.
+	// External contains the login tokens of identities from JWT issuers. They have separate limits, so that they cannot evict the login
+	// tokens of the cluster's own users.
 	External *LoginTokens
 
 	// byMark contains all tokens, sorted by the first eight bytes of their IDs. IDs are
@@ -132,8 +132,8 @@ func (t *LoginTokens) Expire(now kv.Time, limit int) {
 	}
 }
 
-// NextExpiry returns the earliest deadline, rounded up to the next full second, so that one log entry deletes many tokens.
-// It returns math.MaxInt64 if there are no tokens.
+// NextExpiry returns when the next login token expires, or math.MaxInt64 if there are no tokens. The time is rounded up to the next
+// full second, so that one log entry can delete all tokens that expire in that second.
 func (t *LoginTokens) NextExpiry() kv.Time {
 	if first, ok := t.byDeadline.Min(); ok {
 		return first.Deadline - first.Deadline%1000 + 1000

@@ -21,7 +21,7 @@ const (
 type Step struct {
 	// Credential is the name of the credential, with a prefix for its kind, such as "token:ci".
 	Credential string
-	// Action says what the offboarding does with the credential, for example [KeepCredential]. Reason explains this to the operator.
+	// Action says what happens to the credential, for example [KeepCredential]. Reason tells the operator why.
 	Action, Reason string
 	// The fields User, Rule, Identity and Token identify the affected credential, and at most one of them is set. None is set if this
 	// [Step] concerns a JWT issuer.
@@ -29,8 +29,8 @@ type Step struct {
 	Token                kv.TokenID
 	// Root is true if the credential has the role root.
 	Root bool
-	// Old is true if the credential is too old to be revoked, or was created by such a credential. This happens only if the operator
-	// revokes just the credentials that were created or changed after a chosen time; see [Offboarding.Changed].
+	// Old is true if the credential is kept because it predates the operator's cutoff time, or was created by a credential that does.
+	// The operator sets such a cutoff to revoke only recently created or changed credentials; see [Offboarding.Changed].
 	Old bool
 	// EndsCaller is true if this step would log the caller out, by deleting a login rule that the caller has used. This caller
 	// therefore cannot complete the offboarding.
@@ -46,16 +46,16 @@ type Offboarding struct {
 	Keep []string
 	// Members are the names of the current members.
 	Members []string
-	// Caller is who has requested the offboarding. The credential used for this request is not revoked.
+	// Caller is who has asked to revoke the access of [Offboarding.Who]. The credential that Caller used for this request stays valid.
 	Caller Subject
 	// Logins contains the external logins.
 	Logins *LoginTokens
 	// Identities lists the JWT identities of the person or machine that loses access (Offboarding.Who); see [Tables.Identities].
 	Identities []string
-	// Changed, if not nil, limits the revocation to recent credentials. It names the credentials and JWT issuers that were created or
-	// modified after a time that the operator has chosen.
+	// Changed names the credentials and JWT issuers that were created or modified after a time that the operator has chosen. If Changed
+	// is not nil, older credentials are not revoked.
 	//
-	// The limit does not apply to machine tokens, to join tokens, or to the credentials of [Offboarding.Who] itself.
+	// Changed is ignored for machine tokens, join tokens, and the credentials of [Offboarding.Who].
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
@@ -143,8 +143,9 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	return steps, nil
 }
 
-// oldCredentials returns the set of all credentials except the recently created or changed ones, which the argument lists; see
-// [Offboarding.Changed]. Join tokens and the root tokens of machines are excluded too. The result is nil if the argument is nil.
+// oldCredentials maps each token, user and login rule to whether it is old. The set "changed" names the recently created or modified
+// ones, which are not old; see [Offboarding.Changed]. Join tokens and the root tokens of machines never count as old. If the set is
+// nil, so is the result.
 func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	if changed == nil {
 		return nil
@@ -152,8 +153,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// Do not spare old machine tokens and join tokens. A machine stores its token's secret, not only a hash, so even an old token
-		// can be stolen.
+		// Old credentials are exempt from revocation, but machine tokens and join tokens never count as old. A machine stores its
+		// token's secret, not only a hash, so the token can be stolen at any age.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
@@ -184,7 +185,8 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 // JWTs.
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
-// keptCredentials returns the names of the credentials that the offboarding must not revoke: those in o.Keep that exist.
+// keptCredentials returns the credentials that stay valid when a person or machine loses access. These are the existing credentials
+// that o.Keep names.
 func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	kept, find := map[string]bool{}, t.tokenFinder()
 	for _, name := range o.Keep {
@@ -203,10 +205,10 @@ func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides what happens to one credential when a person loses access. It returns s, the planned revocation, with the final Action
-// and Reason. Action is empty if the credential is unrelated to the person.
+// step decides what happens to one credential when a person is offboarded. It returns s with the final Action and Reason. Action is
+// empty if the credential is unrelated to the person.
 //
-// "who" lists the person's names. l is the credential's chain of creators, and ends with the credential itself.
+// "who" lists the person's names. In the chain l, each entry has created the next, and the last entry is the credential.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -223,8 +225,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine):
-				// Keep this credential, because it comes from a machine that is still a cluster member. The person who loses access has
-				// only invited that machine, and does not own its credentials.
+				// Keep a credential that comes from a machine that is still a cluster member. The person being offboarded has invited
+				// that machine to the cluster, but does not own the machine's credentials.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:

@@ -57,8 +57,8 @@ func (s *Subject) Origin() string {
 	return cmp.Or(token.MachineName(), token.Origin)
 }
 
-// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token of the host named n.Machine. A permanent root token
-// with the ID n.ID may already exist. If it has no host yet, it is assigned to n.Machine instead.
+// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token of the machine n.Machine. If n.ID is already a
+// permanent root token without a machine, that token is assigned to n.Machine, and none is created.
 func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	validName := n.Machine != "" && checkLabel(n.Machine) == nil
 	permanentRoot := n.Expires == 0 && slices.Contains(n.Roles, kv.RootName)

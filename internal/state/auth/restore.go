@@ -22,7 +22,7 @@ type Ending struct {
 	Now  int64
 	// If Machines is true, [Tables.End] removes all join tokens, and the root tokens of the cluster's machines.
 	Machines bool
-	// Except contains tokens that the option [Ending.Machines] must not remove. It can be nil.
+	// Except contains tokens that [Tables.End] keeps even if Machines is true. It can be nil.
 	Except *Tables
 }
 
@@ -242,11 +242,10 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns a copy of t that also contains the roles, users, tokens, JWT issuers and login rules from "former". It also
-// returns the names of the added items.
+// WithUnseen returns a copy of t plus the items that only former has, and the names of these items. Items are roles, users, tokens, JWT
+// issuers and login rules.
 //
-// An item is added only if neither t nor any element of "seen" contains it. Revoked tokens and the root tokens of machines are never
-// added.
+// It skips an item that t or any of the tables in seen contains. It also skips revoked tokens and the root tokens of machines.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
@@ -391,7 +390,8 @@ func (g *grants) limit(list []kv.Permission) (kept []kv.Permission, changed bool
 	return kept, changed
 }
 
-// appendOverlaps appends a permission for each intersection of a with an interval in list.
+// appendOverlaps intersects the key range a with each key range in list. For each overlap, it appends a permission that grants the
+// given access to these keys.
 func appendOverlaps(dst []kv.Permission, access kv.Access, a interval, list []interval) []kv.Permission {
 	for _, b := range list {
 		begin, end := max(a.begin, b.begin), min(cmp.Or(a.end, b.end), cmp.Or(b.end, a.end))

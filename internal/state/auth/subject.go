@@ -11,8 +11,8 @@ import (
 type Subject struct {
 	// tables is nil for the zero Subject and while authentication is disabled.
 	tables *Tables
-	// user is nil if no user has the caller's name. For an access token, user contains the
-	// roles and permissions of the token.
+	// user holds the roles and permissions of the caller: those of its user account, or of its access token. It is nil if the caller
+	// names a user that does not exist.
 	user        *user
 	accessToken *accessToken // nil if the caller did not use an access token
 	external    *LoginToken  // nil without an external login
@@ -45,10 +45,10 @@ type Credentials struct {
 	Mark     uint64
 }
 
-// TokenSubject returns the permissions of a client that has sent a token. The second argument is the stored login token with the short
-// ID c.Mark, or nil. With nil, TokenSubject looks for an access token instead.
+// TokenSubject returns the permissions of a client that has sent a token. The caller looks up c.Mark among the login tokens, and passes
+// the result, or nil. If token is nil, TokenSubject looks for an access token instead.
 //
-// As in etcd, a login token stays valid when the auth revision changes, but not when the user's password changes.
+// As in etcd, a login token survives a change of the auth revision, but not a change of the user's password.
 func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Subject {
 	s := t.Subject(c.Name, c.Revision)
 	if s.tables == nil {
@@ -173,8 +173,10 @@ func (s *Subject) CheckRight(r kv.Right) error {
 	return kv.ErrPermissionDenied
 }
 
-// IsRoot reports whether the caller has the role root, even if its auth revision is outdated. As in etcd, an operation on a lease skips the
-// permission checks for the attached keys if the caller is root.
+// IsRoot reports whether the caller has the role root. It does not matter whether users or roles have changed since the caller
+// authenticated.
+//
+// As in etcd, lease operations by root skip the permission checks for the attached keys.
 func (s *Subject) IsRoot() bool {
 	if s.tables == nil {
 		return true

@@ -258,8 +258,8 @@ func (t *Table) deadlineEntry(deadline kv.Time, id kv.LeaseID) string {
 	return unsafe.String(&t.scratch[0], len(t.scratch))
 }
 
-// keyEntry encodes an element of Table.attached or Table.ttls. The result is valid until the next
-// call of deadlineEntry or keyEntry.
+// keyEntry returns idOrTime in big endian, followed by key. Pass a lease ID for an element of Table.attached, or an expiry time for one
+// of Table.ttls. The result is valid until the next call of deadlineEntry or keyEntry.
 func (t *Table) keyEntry(idOrTime uint64, key []byte) string {
 	t.scratch = append(binary.BigEndian.AppendUint64(t.scratch[:0], idOrTime), key...)
 	return unsafe.String(&t.scratch[0], len(t.scratch))

@@ -17,8 +17,8 @@ const pageBytes = 2 << 10
 // separate heap object. Copying a set takes O(1) time, because a page is copied only when it is
 // modified later.
 type set struct {
-	// pages contains the pages in order. The key of each page is a lower bound of
-	// its entries; the key of the first page is "".
+	// pages holds the strings of the set, divided into sorted pages. The B-tree key of a page is less than or equal to all strings in
+	// that page. The first page has the key "".
 	pages *btree.Map[string, *page]
 	// epoch is the number of times that the set was copied. It implements copy-on-write: a page from an earlier epoch may be shared
 	// with a copy, and must not be modified.
@@ -26,7 +26,7 @@ type set struct {
 	count int
 }
 
-// page contains sorted strings of a set, each with a varint length prefix.
+// page stores a part of the strings in a [set], in sorted order. Each string is preceded by its length as a varint.
 type page struct {
 	epoch uint64
 	data  []byte

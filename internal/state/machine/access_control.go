@@ -77,7 +77,7 @@ func (m *Machine) Subject(c *kv.Caller) auth.Subject {
 	return m.access.published.Load().subject(commandCallerOf(c), kv.Time(m.clusterTime.Load()))
 }
 
-// callerName returns the [auth.CallerName] for the current command.
+// callerName returns the name of the user or token that has sent the command being applied; see [auth.CallerName].
 func (m *Machine) callerName() string {
 	_, isAccessToken := m.AuthTables().TokenLimits(m.access.callerMark)
 	return auth.CallerName(string(m.recorder.user), !isAccessToken && !m.access.caller.IsExternal())

@@ -30,7 +30,8 @@ func EncodeCreateAccessToken(dst []byte, t *kv.NewAccessToken) []byte {
 	return appendNewAccessToken(appendAccessToken(dst, accessTokenCreate, t.ID), t)
 }
 
-// EncodeMachineToken encodes a command that creates the root token of a machine; see [auth.Tables.CreateMachineToken].
+// EncodeMachineToken encodes a command that creates an access token with the role root for the host t.Machine; see
+// [auth.Tables.CreateMachineToken].
 func EncodeMachineToken(dst []byte, t *kv.NewAccessToken) []byte {
 	return appendBytes(appendNewAccessToken(append(append(dst, byte(kindMachineToken), 0), t.ID[:]...), t), t.Machine)
 }

@@ -131,7 +131,7 @@ func (m *Machine) panicCommandError(command []byte, err error) {
 	panic(e)
 }
 
-// putResult is the result of a single put. Its array is the backing array of TxnResult.Ops.
+// putResult is the result of a single put. The slice TxnResult.Ops points into the field ops, so it needs no allocation of its own.
 type putResult struct {
 	kv.TxnResult
 	ops [1]kv.OpResult

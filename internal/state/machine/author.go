@@ -124,8 +124,8 @@ func shorten(s string, limit int) string {
 	return s[:end]
 }
 
-// author removes the encoded author from the end of the command in d.data, and returns it. The last two bytes contain its length, and
-// are not returned.
+// author cuts the encoded author off the end of d.data, and returns it without its length. The layout of d.data is: command, author,
+// length of the author (2 bytes).
 func (d *decoder) author() []byte {
 	if d.err != nil {
 		return nil

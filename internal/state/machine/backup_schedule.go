@@ -34,9 +34,8 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
-// ExtendBackupRetention keeps a restore from shortening the retention of backups. The argument is a backup schedule that is newer than
-// the restored one. For each retention period, the longer of the two values is kept. The newer schedule's encryption keys are not
-// copied, because an attacker may have set them.
+// ExtendBackupRetention makes the restored backup schedule keep backups at least as long as the newer schedule "later" does. A restore
+// could otherwise shorten the retention. The encryption keys of "later" are not copied, because an attacker may have set them.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
 		c.backups.KeepAtLeast(later)

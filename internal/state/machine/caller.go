@@ -77,7 +77,8 @@ func commandCallerOf(c *kv.Caller) commandCaller {
 	return commandCaller{name: []byte(c.User), revision: c.AuthRevision, token: c.Token}
 }
 
-// caller decodes the trailer that identifies the caller, and removes it from d.data.
+// caller decodes the identity of the client that sent the command. The identity is stored at the end of d.data, and is removed from
+// there.
 func (d *decoder) caller(flags byte) (c commandCaller) {
 	if bits.OnesCount8(flags&callerFlags) > 1 {
 		d.fail(errUnknown)

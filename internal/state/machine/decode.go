@@ -25,10 +25,11 @@ type decoder struct {
 	// rejected is the error for a well-formed command that exceeds a limit. Such a command does not
 	// stop the member, because all members reject it with the same error.
 	rejected error
-	// upload contains the values that were uploaded for this transaction. It is nil if
-	// the upload is missing or incomplete.
+	// upload contains the transaction's large values, which were replicated in pieces before the transaction itself. It is nil if any
+	// piece is missing.
 	upload []byte
-	// uploadIncomplete is true if the command refers to a large value that is not fully contained in the uploaded data.
+	// uploadIncomplete is true if the command refers to a value in the field upload, but some or all bytes of that value are missing
+	// there.
 	uploadIncomplete bool
 }
 
@@ -48,8 +49,8 @@ func (d *decoder) reject(err error) {
 	}
 }
 
-// end returns the first error. The caller must have decoded the whole command:
-// remaining bytes are an error, too.
+// end returns the first error that occurred during decoding, or nil. Call it after decoding the whole command, because leftover bytes
+// are an error too.
 func (d *decoder) end() error {
 	if len(d.data) > 0 {
 		d.fail(errTrailing)

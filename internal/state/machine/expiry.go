@@ -46,11 +46,10 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota keeps one expiry command from mixing keys that have a quota with keys that have none. It returns the keys of the same
-// kind as keys[0].
+// selectByQuota returns only the keys with a quota if keys[0] has one, and otherwise only the keys without a quota.
 //
-// Each kind has its own disk budget in the change history. With a mixed command, keys with a quota would use up the budget of the other
-// keys.
+// One expiry command must not mix the two groups, because each has its own disk budget in the change history. A mixed command would be
+// charged entirely to the keys without a quota.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil

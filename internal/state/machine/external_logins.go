@@ -101,7 +101,7 @@ func (m *Machine) runExternalLogout(d *decoder) any {
 	return m.headerResult()
 }
 
-// ExternalLogins returns a read-only copy of the external logins.
+// ExternalLogins returns a read-only copy of the logins that were made through an OpenID Connect provider.
 func (m *Machine) ExternalLogins() *auth.LoginTokens {
 	return m.access.published.Load().tokens.External
 }

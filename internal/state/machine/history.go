@@ -180,7 +180,8 @@ func (m *Machine) setHistory(h *History) {
 	m.resetEvents()
 }
 
-// EncodeHistory encodes a command that changes the settings of the journal; see [History]. now is the current time.
+// EncodeHistory encodes a command that changes the settings of the change history, such as its maximum age; see [History]. now is the
+// current time.
 func EncodeHistory(dst []byte, c *kv.HistoryChange, now time.Time) []byte {
 	dst = binary.AppendUvarint(append(dst, byte(kindHistory), 0), uint64(max(now.UnixMilli(), 0)))
 	dst = append(dst, boolByte(c.Enabled != nil)*historyEnabled|boolByte(c.MaxAge != nil)*historyMaxAge|

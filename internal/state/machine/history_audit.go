@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxAuditText is the maximum length of the target and of the details of an administrative record.
+// maxAuditText is the maximum length of each text (action, target, details) in the history record of an administrative change.
 const maxAuditText = 4 << 10
 
 // audit records an administrative change by the author of the current command.

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Series is a class of journal records. Each series has its own share of the journal's space. The value of a Series is
-// also its index in [Marks].
+// Series is a class of records in the journal, the member's change history on disk. Each class has its own share of the disk space. A
+// Series is also an index into [Marks].
 type Series uint8
 
 // The series.
@@ -22,8 +22,8 @@ const (
 	Busy
 	// Admin contains the administrative changes.
 	Admin
-	// QuotaMain and QuotaBusy classify the journal records of revisions that change only keys with a quota. QuotaBusy is for frequent
-	// changes, such as heartbeats, and QuotaMain is for ordinary changes.
+	// QuotaMain and QuotaBusy replace the classes Main and Busy for a revision in which every changed key is under a quota. QuotaMain
+	// is for ordinary changes, and QuotaBusy for frequent ones, such as heartbeats.
 	QuotaMain
 	QuotaBusy
 	SeriesCount
@@ -87,8 +87,7 @@ const (
 	// previous timestamp is reused. Larger jumps are accepted, so that the timestamps recover after a clock was far ahead.
 	ignoredStep = 60_000
 	// busyVersion is the number of writes after which a key counts as frequently written. The history stores further puts of this key
-	// apart from ordinary changes; see [Busy]. An example is a Kubernetes heartbeat (a Lease object), which has no TTL or etcd lease
-	// that would mark it as temporary.
+	// apart from ordinary changes; see [Busy]. This rule catches heartbeat keys that have no TTL or lease, such as those of Kubernetes.
 	busyVersion = 1000
 )
 
@@ -194,7 +193,7 @@ func (c *changeKinds) add(key []byte, hasQuota, notable bool) {
 	}
 }
 
-// series returns the class of journal records for a revision. c summarizes the key changes of that revision.
+// series chooses the [Series] in which the journal stores a revision. c summarizes the key changes of that revision.
 func (c changeKinds) series() Series {
 	onlyQuotas := c.insideQuota && !c.outsideQuota
 	switch {

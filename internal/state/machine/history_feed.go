@@ -20,8 +20,8 @@ const (
 	maxRetainedBytes = 256 << 20
 )
 
-// FeedPosition is a point in a [Feed], the stream of events for the change history. It holds the history settings, the positions of the
-// newest records, and the store revision at that point.
+// FeedPosition is a point in a [Feed], the stream of events from which the change history is written. It says which history settings
+// and which store revision were current at that point, and how far the history had advanced.
 type FeedPosition struct {
 	History *History
 	// Last contains the marks of the newest records.
@@ -42,7 +42,7 @@ type Batch struct {
 	change  mvcc.Change
 }
 
-// Changes calls yield for each key that a revision of the batch has changed; see [mvcc.View.RevisionChanges].
+// Changes calls yield for each key that was changed at revision rev, which must belong to the batch; see [mvcc.View.RevisionChanges].
 func (b *Batch) Changes(rev kv.Revision, yield func(c *mvcc.Change)) {
 	b.view.RevisionChanges(rev, &b.change, yield)
 }
@@ -80,14 +80,15 @@ func (b *Backlog) add(batch *Batch, sign int64) {
 	b.WrittenBytes += sign * batch.written
 }
 
-// OpenFeed returns the feed of m. It must be called once, before the first entry or snapshot. Without a feed,
-// the machine discards the events.
+// OpenFeed creates the queue through which m passes its history events to the journal. Call it once, before m applies any log entry or
+// snapshot. If it is never called, m discards these events.
 func (m *Machine) OpenFeed() *Feed {
 	m.feed = &Feed{m: m, ready: make(chan struct{}, 1), position: m.feedPosition()}
 	return m.feed
 }
 
-// add appends a copy of the events in b, which can be nil. The second argument is the feed's new position.
+// add queues a copy of the events in b for the change history, and advances the feed to the given position. If b is nil, only the
+// position changes.
 func (f *Feed) add(b *Batch, after FeedPosition) {
 	if f == nil {
 		return

@@ -13,8 +13,8 @@ import (
 
 // QuotaPeriod records that a key prefix had a quota from revision After+1 to revision Last.
 //
-// The history stores the changes of such prefixes separately ([QuotaMain], [QuotaBusy]). A gap in that part of the history affects only
-// prefixes that had a quota at the time, and Concord's reserved keys.
+// It tells which keys a gap in the change history affects. Changes under a quota are stored separately ([QuotaMain], [QuotaBusy]). If
+// some are missing, only the prefixes that then had a quota and Concord's reserved keys are affected.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision

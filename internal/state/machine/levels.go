@@ -11,8 +11,8 @@ import (
 // level, and only if all members support that level. A member does not propose a command that needs a higher level. So members can be
 // upgraded one at a time, and downgraded until the cluster level rises.
 
-// ProgramLevel is the highest feature level that this program supports. All new commands and
-// formats of one release share one level. Set the level of a command in kindLevels.
+// ProgramLevel is the highest feature level that this program supports. All commands and formats that one release introduces share one
+// level. When you add a command, enter its level in kindLevels.
 const ProgramLevel = Level4
 
 // Level4 is feature level 4. A cluster at this level writes snapshots in format version 8.
@@ -105,11 +105,12 @@ func (m *Machine) CheckProposable(command []byte) error {
 		KindName(command), command[0], needs, level, kv.ErrUnsupported)
 }
 
-// LowestMemberLevel returns the highest feature level that all members support.
+// LowestMemberLevel returns the feature level of the member that supports the fewest features. This is the highest level that the whole
+// cluster can use.
 func (m *Machine) LowestMemberLevel() uint32 { return m.config.Load().membership.lowestLevel() }
 
-// lowestLevel returns the lowest feature level among the members that have started at least once. It ignores the other members,
-// because they cannot start unless they support the cluster's feature level.
+// lowestLevel returns the highest feature level that all members support, which is the minimum of their levels. It ignores members that
+// have never started. This is safe, because a member can start only if it supports the cluster's level.
 func (s *membership) lowestLevel() uint32 {
 	lowest := uint32(0)
 	for i := range s.members {

@@ -33,8 +33,8 @@ type Options struct {
 	Await func(func() bool)
 }
 
-// limitPerLoader limits the parallelism of Restore to one goroutine per 128 MiB of the memory limit. The reason is that each goroutine
-// wastes up to 4 MiB.
+// limitPerLoader caps the number of goroutines that Restore uses at (memory limit / limitPerLoader), because each goroutine wastes up
+// to 4 MiB.
 const limitPerLoader = 128 << 20
 
 func (o *Options) loadGoroutines() int {
@@ -89,8 +89,8 @@ type Machine struct {
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
-	// unwrittenPrefix equals Options.Prefix until a key with this prefix is written, and is empty afterwards. [Machine.PrefixWritten]
-	// signals that first write.
+	// unwrittenPrefix detects the first put of a key under Options.Prefix. It starts as that prefix. The first such put sets it to ""
+	// and closes the channel of [Machine.PrefixWritten].
 	unwrittenPrefix string
 
 	// storeMu guards store and storeReplaced, because Restore replaces them. The
@@ -100,8 +100,8 @@ type Machine struct {
 	storeReplaced chan struct{} // closed when store is replaced
 	loading       chan struct{} // not nil while Restore has closed store early
 
-	// mu guards Machine.shared. A command that changes leases or TTLs does not unlock mu before it
-	// has also changed the affected keys. Readers hold mu only for one lookup or copy.
+	// mu guards Machine.shared. A command that changes leases or TTLs holds mu until it has also changed the affected keys. Readers
+	// hold mu only for one lookup or copy.
 	mu       sync.Mutex
 	shared   shared
 	expiries []revisionRange // ascending; also guarded by mu
@@ -272,8 +272,8 @@ func putKey(command []byte) []byte {
 	return command[header:][:keyLength]
 }
 
-// advance prepares the machine for the next log entry: it updates index, term and cluster time, and
-// removes expired access tokens, request results and uploads.
+// advance prepares the state machine for the next log entry. It updates the index, the term and the cluster time. It then removes what
+// has expired: access tokens, stored results of requests, and large values that were being sent in pieces.
 func (m *Machine) advance(at Position) {
 	index := kv.Index(at.Index)
 	term := kv.Term(at.Term)

@@ -30,8 +30,8 @@ func compareAlarms(a, b kv.Alarm) int {
 	return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Member, b.Member))
 }
 
-// EncodeAlarm encodes a command that raises or clears an alarm. The result is an error,
-// or a *bool that reports whether the alarm changed.
+// EncodeAlarm encodes a command that raises or clears an alarm. Applying the command yields an error, or a *bool that reports whether
+// the alarm changed.
 func EncodeAlarm(dst []byte, a kv.Alarm, raised bool) []byte {
 	dst = append(dst, byte(kindAlarm), 0, boolByte(raised))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(a.Member))

@@ -7,11 +7,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Removal is the cause of the removal of a member. Members send it to each other, so the numbers cannot change.
+// Removal says why a member was removed. Its numeric values must not change, because members send them to each other.
 type Removal uint8
 
 const (
-	// NotRemoved means that the ID belongs to a member, or is unknown.
+	// NotRemoved means that no removal is known for a member ID: the member is still in the cluster, or the ID is unknown.
 	NotRemoved Removal = iota
 	// RemovedForUnknownCause means that the member was removed while the cluster's feature level was below [Level3],
 	// so no cause was recorded.

@@ -69,12 +69,12 @@ type Allowance uint8
 const (
 	// WithinQuota is the allowance of ordinary writes.
 	WithinQuota Allowance = iota
-	// StoresReason lets a queue worker exceed a quota to store the error text of a failed job. Usage may grow to 2 * max(quota, usage
-	// when the quota was set). Beyond this limit, the error text is not stored.
+	// StoresReason lets a queue worker exceed a quota to store the error text of a failed job. The text is stored only while the usage
+	// stays within twice the quota. If the usage was already above the quota when the quota was set, the limit is twice that usage.
 	StoresReason
-	// WorksOnJob lets a queue worker exceed a quota, so that it can still process jobs. It is like [StoresReason], but the limit is
-	// three times the quota. Workers need this space for the keys that lock jobs; such a key can be as large as its job. The constants
-	// claimKeys and claimBytes allow further space for the locks of running jobs.
+	// WorksOnJob lets a queue worker exceed a quota, so that it can still process jobs. A worker locks a job by writing a key, which
+	// can be as large as the job. Usage may grow to 3 * max(quota, usage when the quota was set), plus claimKeys keys and claimBytes
+	// bytes for the locks of running jobs.
 	WorksOnJob
 	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
 	// results of health checks.

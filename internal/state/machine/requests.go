@@ -6,20 +6,20 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Limits on the results that members retain for repeated requests.
+// Members save the results of requests, so that they can answer a retry without executing it again. These constants limit the saved
+// results.
 const (
 	// windowSlots is the maximum number of request results that are kept per client, to answer retries. The results with the highest
 	// sequence numbers are kept.
 	windowSlots = 64
-	// resultLifetime is how long results are retained, in milliseconds of cluster time.
+	// resultLifetime is how long the result of a request is kept to answer retries, in milliseconds of cluster time.
 	resultLifetime = 5 * 60_000
 	// maxRequestClients limits the number of clients whose request IDs are remembered. At the limit, a new client evicts the least
 	// recently active one. A client that was active within resultLifetime is never evicted. Each client uses about 200 bytes, plus its
 	// stored results.
 	maxRequestClients = 100_000
-	// maxTotalResultBytes is the maximum size of all retained results. Above it, the
-	// results of the clients that were inactive for the longest time are discarded, and
-	// their repeated requests are rejected.
+	// maxTotalResultBytes limits the total size of the results that are saved to answer retried requests. Above the limit, the results
+	// of the least recently active clients are discarded. Retries of those requests are then rejected.
 	maxTotalResultBytes = 128 << 20
 	// maxResultBytes is the maximum size of a retained result. If the result was larger, a
 	// repeated request returns an error and does not run again.
@@ -45,8 +45,8 @@ const (
 // between members, but do not affect any result.
 type requestResults struct {
 	byID map[[16]byte]int32
-	// windows[i] holds the recent request results of client number i. The slice "ring" has the same indexes. A snapshot may still be
-	// reading a window, so call writableWindow before changing one.
+	// windows and ring are indexed by client number. A window holds the results of one client's recent requests. Call writableWindow
+	// before changing a window, because a snapshot may still be reading it.
 	windows []*window
 	ring    []ringLinks
 	// oldestWithResults is the number of the least recently active client whose request results are still retained; 0 means none.
@@ -256,9 +256,8 @@ func (w *window) grow() {
 	}
 }
 
-// addClient adds a client and returns its number. If there are already r.maxClients clients, the
-// new client replaces the least recently active one. The method find has already checked that this
-// client may be replaced.
+// addClient starts tracking the request results of a new client, and returns its index in r.windows. If there are already r.maxClients
+// clients, it evicts the least recently active one. [requestResults.find] has already checked that this eviction is allowed.
 func (r *requestResults) addClient(id [16]byte) int32 {
 	w := &window{id: id, epoch: r.epoch}
 	oldest := r.ring[0].newer
@@ -274,8 +273,8 @@ func (r *requestResults) addClient(id [16]byte) int32 {
 	return oldest
 }
 
-// appendWindow adds w, the request results of a new client, and returns the client's index in r.windows. The caller must then call
-// moveToNewest.
+// appendWindow registers a new client. w holds the results of that client's requests. appendWindow returns the index of w in r.windows.
+// The caller must then call moveToNewest.
 func (r *requestResults) appendWindow(w *window) int32 {
 	c := int32(len(r.windows))
 	r.windows = append(r.windows, w)

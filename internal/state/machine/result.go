@@ -88,8 +88,8 @@ func appendKeys(dst []byte, keys []kv.KeyValue) []byte {
 	return dst
 }
 
-// decodeResult decodes a retained result. If only its revision was retained, the error
-// wraps [kv.ErrRequestTooOld]. If data is invalid, it wraps [kv.ErrCorrupt].
+// decodeResult decodes a transaction result that was saved to answer retries of the request. If the result was too large and only its
+// revision was saved, the error wraps [kv.ErrRequestTooOld]. If data is invalid, the error wraps [kv.ErrCorrupt].
 func decodeResult(data string) (*kv.TxnResult, error) {
 	d := decoder{data: []byte(data)}
 	r := &kv.TxnResult{}

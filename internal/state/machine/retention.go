@@ -59,7 +59,8 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	s.list = append(s.list, revisionSample{time: now, revision: rev, written: written})
 }
 
-// at returns the newest sampled revision that existed at time t, or 0 if there is none.
+// at estimates the store's revision at time t from the (time, revision) pairs in s. It uses the newest pair at or before t, and returns
+// 0 if there is none.
 func (s *revisionSamples) at(t kv.Time) (rev kv.Revision) {
 	for _, x := range s.list {
 		if x.time <= t {

@@ -28,11 +28,11 @@ type Effect struct {
 	// Strict lists the affected schemas that have the option [kv.Schema.Strict]. A schema is affected if the transaction sets it, or
 	// writes a key under its prefix.
 	Strict []*Schema
-	// Basis is a hash that changes when the transaction must be validated against the schemas again. It is 0 if Effect.Changes and
-	// Effect.Strict are empty.
+	// Basis is a hash of the state on which the transaction's schema validation depends. If it changes, the validation must be
+	// repeated. It is 0 if Changes and Strict are empty.
 	//
-	// The hash has three inputs: the revision of the schemas, the results of the transaction's comparisons, and the version of the keys
-	// under each affected strict schema.
+	// The hash covers the revision of the schemas, the results of the transaction's comparisons, and the version of the keys under each
+	// schema in Strict.
 	Basis  uint64
 	writes []*kv.Op
 }
@@ -143,7 +143,7 @@ func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	return version
 }
 
-// change adds one schema change to e. Each schema is stored in a key, and op must be a put or a deletion of such a key.
+// change adds the schema change that op makes to e. Schemas are stored in special keys, and op must put or delete such a key.
 func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) error {
 	s, err := schemakey.Parse(op)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 // SecretKeys returns the rules that select the keys with secret values. The caller must not modify them.
 func (m *Machine) SecretKeys() secretkey.Rules { return m.config.Load().secrets }
 
-// EncodeSecretKeys encodes a command that adds or removes rules that select the keys with secret values.
+// EncodeSecretKeys encodes a command that adds or removes the rules r. These rules say which keys have secret values.
 func EncodeSecretKeys(dst []byte, r secretkey.Rules, remove bool) []byte {
 	return appendSecretKeys(append(dst, byte(kindSecretKeys), 0, boolByte(remove)), r)
 }

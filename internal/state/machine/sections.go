@@ -74,7 +74,7 @@ func (s *sectionReader) byte() (b byte) {
 	return b
 }
 
-// startsWith reports whether the next byte is tag, without reading it.
+// startsWith reports whether the next byte equals tag. It does not consume that byte.
 func (s *sectionReader) startsWith(tag byte) bool {
 	next, err := s.r.Peek(1)
 	return err == nil && next[0] == tag

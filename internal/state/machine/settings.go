@@ -20,9 +20,8 @@ type Settings struct {
 	HistoryBytes int64
 	// Autopilot lets the leader promote, replace and remove members automatically. Default: true.
 	Autopilot bool
-	// Voters is the odd number of voters that the autopilot tries to reach. The default is 3 if the cluster was created with up to 4
-	// members, and otherwise 5. At feature level 3 or higher, a cluster created with 7 or 8 members gets 7, and so on; see
-	// [Machine.VoterTarget].
+	// Voters is the odd number of voters that the autopilot tries to reach. The default is the cluster's initial size, rounded down to
+	// an odd number, but at least 3. Below feature level 3, the default is at most 5. See [Machine.VoterTarget].
 	Voters int
 	// DeadAfter is how long a member must be unreachable before the autopilot
 	// replaces it. Default: 5 minutes.
@@ -236,8 +235,8 @@ func (m *Machine) VoterTarget() int {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
 	case c.initialSize >= 7 && c.settings.Level >= Level3:
-		// The operator has created a cluster with at least 7 members, so keep that many voters, rounded down to an odd number. With the
-		// usual result of 5, the autopilot would demote the others.
+		// The cluster was created with at least 7 members, so aim for that many voters, rounded down to an odd number. The usual target
+		// of 5 would make the autopilot demote the extra voters.
 		return (c.initialSize - 1) | 1 // the largest odd number up to initialSize
 	case c.initialSize >= 5:
 		return 5

@@ -32,12 +32,12 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		// Detect the reuse of a request ID for a different request. In this kind of ID, the client ID is unique to one request, and Seq
-		// is a hash of that request; see package requestid. So a true retry has the same Seq as the first attempt.
+		// Reject a request that reuses the ID of a different request. Here, t.ID.Client identifies a single request, and t.ID.Seq is a
+		// hash of its content; see package requestid. A real retry therefore has the same Seq as the first attempt.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
-			// The first attempt of this request ran before feature level 4, and saved its result under the sequence number 1. Use the
-			// same number, so that this retry finds the result and does not run again.
+			// This is a retry, and the first attempt ran before the cluster reached feature level 4. Its result was saved with Seq 1
+			// instead of the hash. Use Seq 1 too, so that the retry gets that result and does not run again.
 			t.ID.Seq = 1
 		case used != 0 && used != t.ID.Seq:
 			return requestid.ErrReused
@@ -149,8 +149,8 @@ type plan struct {
 	// checkPut returns an error if a put cannot be applied. The function is nil for
 	// read-only transactions.
 	checkPut func(r txnReader, op *kv.Op) error
-	// outcomes contains the result of the comparisons for the transaction and each
-	// nested transaction, in the order of execution.
+	// outcomes has one element for the transaction and one for each nested transaction, in the order of execution. An element is true
+	// if all comparisons of that transaction hold.
 	outcomes []bool
 	// writes contains the puts and deletions of the transaction branches (success or failure) that will run, in the order of execution.
 	writes []*kv.Op
@@ -222,9 +222,8 @@ func (p *plan) holds(c *kv.Compare) bool {
 	return holds
 }
 
-// compare evaluates a comparison with one record. As in etcd
-// (server/etcdserver/txn/txn.go, applyCompare), the version, revisions and lease of a
-// missing key are 0, and each comparison of its value is false.
+// compare evaluates the comparison c for a single key, whose stored state is r. For a missing key, the version, revisions and lease are
+// 0, and every comparison of the value is false. This matches etcd (server/etcdserver/txn/txn.go, applyCompare).
 func compare(c *kv.Compare, r *mvcc.Record, exists bool) bool {
 	order := 0
 	switch c.Target {

@@ -18,16 +18,17 @@ const (
 	// For a larger transaction, the values are first uploaded in pieces. That costs additional log entries, and one more copy of each
 	// value.
 	DirectBytes = 1536 << 10
-	// MaxUploadBytes is the maximum total size of all uploads, and therefore of a single value.
+	// MaxUploadBytes limits the total size of the large values that are being uploaded in pieces at one time. No single value can be
+	// larger either.
 	MaxUploadBytes = 512 << 20
 	// MaxUploads limits the number of uploads.
 	MaxUploads = 1024
-	// uploadTimeout is how long an upload is retained after its last piece, in
+	// uploadTimeout applies to a large value that is uploaded in pieces. The pieces are discarded if no new one arrives for this many
 	// milliseconds of cluster time.
 	uploadTimeout = 60_000
 )
 
-// EncodeDiscard encodes a command that removes an upload and does nothing else.
+// EncodeDiscard encodes a command that cancels the upload of a large value, and discards the pieces received so far.
 func EncodeDiscard(dst []byte, id UploadID) []byte { return EncodeUploadTxn(dst, &kv.Txn{}, id, 1) }
 
 // ErrUploadIncomplete means that a transaction refers to a large value whose pieces were not all uploaded. An upload expires after a
@@ -37,11 +38,12 @@ var ErrUploadIncomplete = &kv.Error{
 	Message: "the upload of a large value is incomplete or has timed out; nothing was done, try again",
 }
 
-// UploadID identifies an upload. The member that receives the request chooses it at random.
+// UploadID identifies an upload, which sends the values of a large transaction through the Raft log in pieces. The member that receives
+// the transaction chooses the ID at random.
 type UploadID [16]byte
 
-// Piece says where one chunk belongs in a large upload. Offset is the start of the chunk, and Total is the size of the whole upload,
-// both in bytes.
+// Piece describes one part of a large value that is uploaded in parts. Offset is where the part starts, and Total is the size of all
+// parts together, both in bytes.
 type Piece struct {
 	Upload        UploadID
 	Offset, Total int64
@@ -66,8 +68,8 @@ func EncodeUploadTxn(dst []byte, t *kv.Txn, id UploadID, minBytes int) []byte {
 	return appendBranches(dst, t, &uploadedValues{minBytes: minBytes})
 }
 
-// UploadedValues returns the values in t with at least minBytes bytes, in the order
-// that [EncodeUploadTxn] expects.
+// UploadedValues returns the large values of t, which are sent separately from the transaction. A value is large if it has at least
+// minBytes bytes. The order is the one that [EncodeUploadTxn] expects.
 func UploadedValues(t *kv.Txn, minBytes int) [][]byte {
 	var values [][]byte
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
@@ -83,8 +85,8 @@ func UploadedValues(t *kv.Txn, minBytes int) [][]byte {
 	return values
 }
 
-// uploadedValues helps to encode a transaction whose large values are uploaded separately. A value of at least minBytes is replaced by
-// its offset in the upload. The struct tracks the offset of the next such value.
+// uploadedValues helps to encode a transaction whose large values are sent in separate log entries. Each value of at least minBytes is
+// replaced by its offset in the separately sent data. The field offset is the position of the next such value.
 type uploadedValues struct {
 	minBytes int
 	offset   int
@@ -138,7 +140,8 @@ func (s *uploads) find(id UploadID) int {
 	return slices.IndexFunc(s.list, func(u *upload) bool { return u.id == id })
 }
 
-// add adds a piece to an upload. A repeated piece only restarts the timeout of the upload.
+// add stores one piece of an upload, which is a large block of data that arrives in several pieces. A duplicate piece only restarts the
+// timeout of the upload.
 func (s *uploads) add(id UploadID, piece span, total uint64, now kv.Time) error {
 	insideUpload := piece.offset <= total && uint64(len(piece.data)) <= total-piece.offset
 	if len(piece.data) == 0 || total > MaxUploadBytes || !insideUpload {
@@ -170,7 +173,8 @@ func (u *upload) add(piece span) error {
 		}
 		return 1
 	}) // the first span that ends at or after the start of the piece
-	// Merge the piece and its adjacent spans, u.spans[first:last], into one span [begin, end).
+	// u.spans lists the byte ranges received so far. Merge the new piece with the ranges that touch it, u.spans[first:last], into one
+	// range [begin, end).
 	begin := piece.offset
 	end := piece.end()
 	last := first
@@ -228,8 +232,8 @@ func (s *uploads) expire(now kv.Time) {
 	}
 }
 
-// UploadBytes returns the memory in bytes of the uploads in progress, which is part of the Go heap. Any goroutine
-// may call it.
+// UploadBytes returns how many bytes of the Go heap are held by unfinished uploads. An upload is a large value that arrives in several
+// log entries. Any goroutine may call UploadBytes.
 func (m *Machine) UploadBytes() int64 { return m.uploadBytes.Load() }
 
 // copy returns the uploads for a snapshot.

@@ -17,7 +17,7 @@ type bloomFilter struct {
 // mayContain returns true for at most 1 of 16 hashes that were not added.
 const bloomBitsPerHash = 16
 
-// newBloomFilter returns a filter that contains the keys of the map, with room for twice as many.
+// newBloomFilter returns a Bloom filter that contains the keys of the given map. The filter is sized for twice that number of keys.
 func newBloomFilter[V any](of map[uint32]V) bloomFilter {
 	m := bloomFilter{words: make([]uint64, 1<<bits.Len(uint(len(of)*2*bloomBitsPerHash/64)))}
 	for hash := range of { // the order does not change the resulting set

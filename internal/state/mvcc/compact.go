@@ -31,8 +31,8 @@ type compaction struct {
 	pendingEpoch    uint64
 	target          kv.Revision
 
-	// These fields say where the next call of removeHistory continues: at the revision "next", with the key version number nextVersion
-	// of that revision. withTombstones says whether the revision's tombstones are freed too.
+	// removeHistory works in steps, and these fields say where it continues. The field "next" is the revision. nextVersion is the
+	// position among the key versions of that revision. withTombstones says whether the revision's tombstones are freed too.
 	next           kv.Revision
 	nextVersion    int
 	withTombstones bool
@@ -160,10 +160,10 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	return false
 }
 
-// removeSuperseded frees the key version that the version r has replaced.
+// removeSuperseded takes a version r of a key, and frees the version before it.
 //
-// Pass final=true if r is older than the compacted revision. If r is also a tombstone and the key's newest version, the whole key is
-// freed.
+// Set final if r is older than the compacted revision. In that case, the whole key is freed if r deleted the key and no newer version
+// exists.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 {
@@ -266,7 +266,8 @@ func (s *Store) chooseSparsePage() bool {
 	return true
 }
 
-// evacuatePage moves live records out of the selected page, at most *budget records per call.
+// evacuatePage moves live records out of the memory page s.compact.evacuating, so that the page can be freed. One call handles at most
+// *budget records.
 func (s *Store) evacuatePage(budget *int) {
 	c := &s.compact
 	p := s.mem.info(c.evacuating)

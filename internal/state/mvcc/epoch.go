@@ -35,8 +35,8 @@ type stripe struct {
 // closedEpoch is the value of current after Close.
 const closedEpoch = ^uint64(0)
 
-// pin identifies the counter that a reader has incremented. Bits 0-1 contain the epoch modulo 3,
-// and the other bits contain the index in epochs.stripes.
+// pin identifies the counter in [epochs] that a reader has incremented to keep the memory that it reads from being reused. Bits 0-1
+// contain the epoch modulo 3. The other bits contain the index in epochs.stripes.
 type pin uint32
 
 func newEpochs() *epochs {

@@ -23,9 +23,8 @@ const (
 	migrateSlots = 32 // slots of the old table that each insert migrates
 )
 
-// table is an array of slots. When its size changes, the keys migrate to a new table in
-// steps. The old table keeps its keys until it is freed, so a reader finds each key in
-// at least one of the two tables.
+// table is the slot array of a hash table. To resize the hash table, its keys are gradually copied to a new array. The old array keeps
+// its keys until it is freed, so a reader finds each key in at least one of the two.
 type table struct {
 	mem   unsafe.Pointer
 	slots uint64
@@ -36,7 +35,7 @@ type tables struct {
 	old     table // slots is 0 if there is no old table
 }
 
-// hashIndex finds the record of a key. Only the writer changes it.
+// hashIndex is a hash table that maps each key to its stored data. Only the goroutine that writes to the store changes it.
 type hashIndex struct {
 	store     *Store
 	seed      maphash.Seed

@@ -50,7 +50,7 @@ func (v View) History(to kv.Revision, yield func(sub int64, ev kv.Event) bool) e
 	return nil
 }
 
-// baseVersions yields the keys as they were at the compacted revision. It omits keys that were written at exactly that revision.
+// baseVersions yields the key versions that were written before the compacted revision, and were still current at that revision.
 func (v View) baseVersions(yield func(sub int64, ev kv.Event) bool) bool {
 	if v.compacted == 0 {
 		return true

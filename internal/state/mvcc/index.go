@@ -17,8 +17,8 @@ type revisionIndex struct {
 	directory atomic.Pointer[indexPages]
 }
 
-// indexPages lists the pages of a revisionIndex. Readers load the list atomically, and the writer
-// replaces it every 2^18 revisions.
+// indexPages lists the memory pages that hold the entries of a revisionIndex. The writer publishes a new list every 2^18 revisions, and
+// readers load the list atomically.
 type indexPages struct {
 	first uint64 // pages[0] starts at revision first << offBits
 	pages []ref
@@ -105,8 +105,8 @@ func (s *Store) entryRefs(entry uint64, buf *[1]uint64) []uint64 {
 	return unsafe.Slice((*uint64)(unsafe.Add(unsafe.Pointer(w), 32)), w[3])
 }
 
-// writeList writes a record that lists all key versions that the revision rev has written, and returns the entry that the revisionIndex
-// must store for rev.
+// writeList stores refs, the list of key versions written at revision rev. It returns a reference to the stored list, encoded as an
+// entry for the revisionIndex.
 func (s *Store) writeList(refs []ref, rev kv.Revision) uint64 {
 	size := 32 + 8*int64(len(refs))
 	var r ref

@@ -169,7 +169,7 @@ func inBounds(rev, lowest, highest kv.Revision) bool {
 	return !tooLow && !tooHigh
 }
 
-// sort sorts the keys of a selection. Keys with equal sort values remain in key order.
+// sort puts the results of a range read into the requested order. Results that compare as equal remain in key order.
 func (s *Store) sort(all []keyVersion, by kv.Sort) {
 	if by.By == kv.SortByKey {
 		slices.Reverse(all)

@@ -143,8 +143,8 @@ func (b *nodeAllocator) hasSparsePages() bool {
 	return free > max(pageSize, all/4) && len(b.free) > b.searchAbove
 }
 
-// postponeSearch is called when compaction has found no memory page worth freeing. The next search waits until enough further tree
-// nodes are free to fill one page.
+// postponeSearch delays compaction's next search for memory pages to free, after a search has found none. The delay ends when the free
+// list has grown by more than one page's worth of tree nodes.
 func (b *nodeAllocator) postponeSearch() { b.searchAbove = len(b.free) + int(pageSize/b.size) }
 
 func (b *nodeAllocator) alloc() ref {

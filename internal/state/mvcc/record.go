@@ -121,9 +121,8 @@ func (v version) size() int64 {
 // prefetchBytes is the maximum number of value bytes that version.prefetch loads.
 const prefetchBytes = 512
 
-// prefetch loads the start of the value into the CPU cache by reading one byte of each cache line.
-// The CPU can then wait for the memory of several values at the same time. The result has no
-// meaning.
+// prefetch loads the start of the value into the CPU cache by reading one byte of each cache line. Prefetching several values in a row
+// lets their cache misses overlap. The returned sum has no meaning.
 func (v version) prefetch() (sum byte) {
 	for at, end := int64(64), min(24+int64(v.words[1]>>40), prefetchBytes); at < end; at += 64 {
 		sum += *(*byte)(unsafe.Add(unsafe.Pointer(v.words), at))
@@ -139,7 +138,7 @@ func newRecord(k keyRecord, v version) Record {
 	}}
 }
 
-// encodeHead returns the flags of a version record with the given fields, and its size in bytes.
+// encodeHead computes the header flags and the total size in bytes of the record that stores one version of a key.
 func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size int64) {
 	switch {
 	case tombstone:

@@ -23,8 +23,8 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	s := v.store
 	var buf [1]uint64
 	refs := s.entryRefs(s.index.get(rev), &buf)
-	// If the transaction has changed a key several times, only the last change counts. For each such key, this map holds the index of
-	// that change in refs. The map is indexed by the key's number within the transaction (0, 1, ...).
+	// If the transaction has changed a key several times, only the last change counts. Number the transaction's keys 0, 1, 2 and so on.
+	// If key n was changed several times, its last change is refs[replaced[n]].
 	var replaced map[int64]int
 	c.Total = 1
 	if len(refs) > 1 {

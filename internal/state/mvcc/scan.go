@@ -13,8 +13,8 @@ type leafKeys struct {
 	refs [leafItems]ref
 }
 
-// walk visits the keys in the range [key, end) in order. It calls yield once per leaf. Every caller except the store's writer must call
-// epochs.pin first.
+// walk visits the keys in the range [key, end) in order. It calls yield once per leaf of the tree. Call epochs.pin first, so that the
+// memory being read is not freed. Only the goroutine that writes to the store may skip that call.
 func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 	if kv.FromKey(end) {
 		end = nil

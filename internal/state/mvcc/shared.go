@@ -19,8 +19,8 @@ type recentEvent struct {
 	event   weak.Pointer[kv.SharedEvent]
 }
 
-// get returns the cached watch event for the version c of the key k. r is the address of c in the store's memory. On a cache miss,
-// create() builds the event.
+// get returns the watch event for one version (c) of a key (k) from the cache. On a cache miss, it calls create and caches the result.
+// r is the address of the version in the store's memory.
 func (t *sharedEvents) get(r ref, k keyRecord, c version, prev bool, create func() kv.Event) *kv.SharedEvent {
 	slot := &t[(uint64(c.mod())+uint64(k.hash()))%uint64(len(t))] // consecutive changes of a key use different slots
 	if e := slot.Load(); e != nil && e.version == r && e.prev == prev {
@@ -35,7 +35,8 @@ func (t *sharedEvents) get(r ref, k keyRecord, c version, prev bool, create func
 	return ev
 }
 
-// describesVersion reports whether x is a copy of version c of key k.
+// describesVersion reports whether x is a copy of one stored version (c) of a key (k). It compares the key name, ModRevision and
+// Version.
 func describesVersion(x *kv.KeyValue, k keyRecord, c version) bool {
 	return x.ModRevision == c.mod() && x.Version == c.fields().version && bytes.Equal(x.Key, k.bytes())
 }

@@ -24,8 +24,8 @@ type Options struct {
 // SetCompacted, AdvanceRevision, Prefetch, CompactStep, Load, Close, and the methods of [Tx].
 // All other methods may be called concurrently.
 type Store struct {
-	// mem contains all records. Readers may only call mem.at. Only the writer may use the
-	// other fields and methods of mem.
+	// mem is the memory that holds all keys and their versions. Readers may only call mem.at. Everything else in mem is reserved for
+	// the goroutine that writes to the store.
 	mem       *arena
 	epochs    *epochs
 	retired   retireList
@@ -88,7 +88,7 @@ func (s *Store) Close() {
 	s.unmapIfIdle()
 }
 
-// Freed reports whether a closed store has no open view any more.
+// Freed reports whether the store has released its memory. This happens once the store and all its views are closed.
 func (s *Store) Freed() bool { return s.unmapped.Load() }
 
 func (s *Store) unmapIfIdle() {

@@ -128,8 +128,8 @@ func (t *tree) childIndex(n *inner, key []byte) int {
 		return 0
 	}
 	if n.head&comparePrefixBit != 0 {
-		// All separators of the node have a common prefix. A key without this prefix sorts before
-		// or after all of them.
+		// The keys that separate this node's children have a common prefix. A search key without this prefix sorts before or after all
+		// of them, so it belongs to the first or the last child.
 		first := t.store.key(n.sep(0)).bytes()
 		switch c := bytes.Compare(key[:min(prefix, len(key))], first[:prefix]); {
 		case c < 0:
@@ -234,8 +234,7 @@ func (t *tree) descend(key []byte, stop ref, p *path) {
 	p.leaf = r
 }
 
-// sharedPrefix returns the length of the prefix that all keys between the separators lo and hi
-// have in common.
+// sharedPrefix returns the length of the common prefix of the separator keys lo and hi. Every key between them has this prefix too.
 func (t *tree) sharedPrefix(lo, hi ref) int {
 	if lo == 0 || hi == 0 {
 		return 0
@@ -331,8 +330,8 @@ func (k *childList) add(n *inner, from, to int) {
 	k.level = n.head >> levelShift & 15
 }
 
-// nodeChange describes how n adjacent tree nodes are replaced by one or two new nodes. The field sep is the separator key between two
-// new nodes. The field live counts the undeleted keys in each new node; a one-for-one replacement ignores these counts.
+// nodeChange replaces n adjacent tree nodes by one or two new nodes. If there are two, nodeChange.sep is the key that separates them.
+// nodeChange.live[i] is the number of undeleted keys in new node i; it is ignored when one node replaces one node.
 type nodeChange struct {
 	n     int
 	nodes [2]ref

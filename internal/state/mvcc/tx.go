@@ -160,8 +160,7 @@ func (t *Tx) checkWrite(key []byte) {
 	}
 }
 
-// write adds a version to the key record k, whose reference is r. Readers ignore the new version
-// until Commit makes its revision current.
+// write adds a new version of a key. k is the key's record in the store, and r points to k. Readers see the version only after Commit.
 func (t *Tx) write(k keyRecord, r ref, f *fields, tombstone bool) {
 	s := t.s
 	mod := t.Revision()

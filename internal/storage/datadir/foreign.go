@@ -32,8 +32,8 @@ func CheckForeign(fsys vfs.FS, dir string) error {
 	return nil
 }
 
-// provesUse reports whether a file or subdirectory with this name identifies a Concord data directory. "wal" and "snap" count even
-// without member.json. The member then reports at startup that it has lost its identity.
+// provesUse reports whether a directory that contains an entry with this name is a Concord data directory. "wal" or "snap" is enough,
+// even if the identity file member.json is missing. The member reports that loss at startup.
 func provesUse(name string) bool {
 	switch name {
 	case "LOCK", memberfile.Name, memberfile.Name + ".tmp", "wal", "snap", BuildingDir, CompleteDir, InstallingDir:

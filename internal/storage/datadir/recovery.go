@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
-// RecoveryDir is the directory in which a disaster recovery prepares its snapshot. The recovery takes effect with one write, which
-// resets the Raft log to that snapshot. Before this write, no member may load the snapshot.
+// RecoveryDir holds the snapshot that a disaster recovery prepares. A member must not load this snapshot until the recovery is
+// committed. The recovery commits with a single write, which resets the Raft log to the snapshot.
 const RecoveryDir = "recover"
 
 // stagedName matches the names of the files that a recovery writes to RecoveryDir. Other files there are not Concord's, because an
@@ -47,8 +47,9 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	// If an interrupted disaster recovery has already reset the log, install the recovered snapshot. A reset log has no entries after
-	// its snapshot. An ordinary log can look the same, so installRecovered also checks that the snapshot is in RecoveryDir.
+	// Finish a disaster recovery that was interrupted between resetting the log and installing its snapshot. In that state, the log has
+	// no entries after the snapshot's index. That can also be true without a recovery, so installRecovered checks that the snapshot is
+	// in RecoveryDir.
 	endsAtSnapshot := log.Last != 0 && log.Last == log.Snapshot.Index
 	if endsAtSnapshot {
 		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
@@ -94,8 +95,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	// Clear the outdated flags in member.json, such as LogLost, before moving the snapshot. The move marks the recovery as complete.
-	// With the opposite order, a crash in between would leave the flags set forever.
+	// Clear the old cluster's flags in member.json, such as LogLost, first. The recovery counts as complete once the snapshot is moved
+	// below. If the snapshot were moved first, a crash could leave the flags set forever.
 	if err := clearOldClusterFlags(fsys, dir); err != nil {
 		return err
 	}

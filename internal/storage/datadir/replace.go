@@ -49,7 +49,8 @@ func DataNames(fsys vfs.FS, dir string) ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return !isData(name) }), err
 }
 
-// Contents lists the data in dir and the files of other programs. It omits Concord's auxiliary files, such as the lock.
+// Contents lists all names in dir, including the files of other programs. It omits only Concord's auxiliary files, such as the lock
+// file.
 func Contents(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.ReadDir(dir)
 	return slices.DeleteFunc(names, isAuxiliary), err
@@ -88,11 +89,10 @@ func renameStage(fsys vfs.FS, dir, from, to string) error {
 	return fsys.SyncDir(dir)
 }
 
-// FinishReplace completes the work of [Replace]: it moves the old data in dir away, and installs the new data. It returns where the old
-// data is now, or "". dir must be locked. The call may be repeated after a crash.
+// FinishReplace completes [Replace]: if the new data is complete, it moves the old data in dir away and installs the new data. It
+// returns where the old data is now, or "". dir must be locked. The call may be repeated after a crash.
 //
-// Without complete new data, it does nothing. It fails if dir contains only the incomplete data of an interrupted restore
-// ([BuildingDir]).
+// Incomplete new data ([BuildingDir]) is ignored if dir has other data, and is an error otherwise.
 func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -206,7 +206,8 @@ func unusedPath(fsys vfs.FS, prefix string) (string, error) {
 	}
 }
 
-// asidePrefixes returns the possible paths for the old data of dir, without the final number. The preferred path comes first.
+// asidePrefixes returns where the old data of dir can be moved, best choice first: "DIR.aside-" and "DIR/aside-". Appending a number
+// gives a complete path, such as "DIR.aside-1".
 func asidePrefixes(dir string) []string {
 	inside := filepath.Join(dir, "aside-")
 	if strings.HasSuffix(filepath.Clean(dir), ".") { // "." and ".." have no name

@@ -29,8 +29,10 @@ type Branches struct {
 	//
 	// It stays false if the member already runs with --rejoin, so that a forgotten flag cannot cause data loss.
 	Discardable bool `json:"discardable,omitempty"`
-	// Keepable allows --keep-data at the next start. That flag keeps this member's data after a disaster recovery has split the cluster
-	// in two. Keepable is set only if the member detects the split while it runs without the flag.
+	// Keepable lets --keep-data take effect at the next start. That flag keeps this member's data after a disaster recovery has split
+	// the cluster in two. The member sets Keepable when it detects such a split.
+	//
+	// It stays false if the member already runs with --keep-data, because the flag may be left over from an earlier start.
 	Keepable bool `json:"keepable,omitempty"`
 }
 
@@ -48,7 +50,8 @@ type Recovery struct {
 	Addrs   []string `json:"addrs"`
 }
 
-// Lineage returns the current ID of a cluster, and the IDs that it had before these recoveries.
+// Lineage returns all IDs that a cluster has had: first its current ID, and then the old IDs that the given disaster recoveries have
+// replaced.
 func Lineage(cluster uint64, recoveries []Recovery) []uint64 {
 	ids := []uint64{cluster}
 	for _, r := range recoveries {
@@ -59,7 +62,8 @@ func Lineage(cluster uint64, recoveries []Recovery) []uint64 {
 	return ids
 }
 
-// Other describes a former peer that runs in a separate cluster since a disaster recovery. This struct is also sent between members.
+// Other describes a former peer that now belongs to a separate cluster, because a disaster recovery has split the original cluster.
+// Members store this struct, and also send it to each other.
 type Other struct {
 	Member uint64   `json:"member,string"`
 	Name   string   `json:"name"`
@@ -72,10 +76,10 @@ type Other struct {
 	HadLeader bool `json:"had_leader,omitempty"`
 }
 
-// Completed returns b.Recoveries, without the last disaster recovery if that one was interrupted.
+// Completed returns the disaster recoveries in b.Recoveries that have finished. A recovery finishes by removing the other members. Only
+// the last one can be unfinished.
 //
-// A recovery ends by removing the other members. So it counts as interrupted if they were not removed. The callback must report whether
-// the local state lists a member as removed. self is this member's ID.
+// self is this member's ID. removed(id) must report whether the local state lists the member id as removed.
 func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recovery {
 	n := len(b.Recoveries)
 	if n == 0 {

@@ -18,7 +18,7 @@ import (
 // Name is the name of the file in a data directory.
 const Name = "member.json"
 
-// ReserveName is the name of a file that only reserves disk space for [Save].
+// ReserveName is the name of a placeholder file. On a full disk, [Save] deletes it to make room for member.json.
 const ReserveName = "reserve"
 
 // Format is the format version that Save writes, and the newest one that Load accepts.

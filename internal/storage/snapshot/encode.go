@@ -6,7 +6,7 @@ import (
 	"io"
 )
 
-// encoder divides the state into chunks, and writes them with their checksums.
+// encoder writes the content of a snapshot in chunks, each with a checksum.
 type encoder struct {
 	w         io.Writer
 	headerCRC uint32

@@ -174,8 +174,8 @@ func (s *Store) Create(m Meta, write func(io.Writer) error) (Meta, error) {
 	return s.save(func(w io.Writer) (Meta, error) { return encode(w, m, s.chunkSize, write) })
 }
 
-// Receive stores a snapshot that SendTo has sent on another member, with the same
-// guarantees as Create. It does not read beyond the end of the snapshot.
+// Receive reads from r a snapshot that another member has sent with SendTo, and stores it with the same guarantees as Create. It does
+// not read beyond the end of the snapshot.
 func (s *Store) Receive(r io.Reader) (Meta, error) {
 	return s.save(func(w io.Writer) (Meta, error) {
 		d, err := newDecoder(r, "", w)
@@ -381,7 +381,7 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 	return m, err
 }
 
-// readFromDisk verifies a file without the page cache.
+// readFromDisk verifies a snapshot file. It first drops the file from the OS page cache, so that the data really comes from the disk.
 func (s *Store) readFromDisk(path string, w io.Writer) (Meta, error) {
 	r, err := openReader(s.fs, path)
 	if err != nil {

@@ -49,8 +49,8 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	return f, identityErr, nil
 }
 
-// wasUsed reports whether the data directory has ever belonged to a cluster. The last argument is the previous version of member.json.
-// The mere existence of that file proves nothing: a crash during the first start can also leave it behind.
+// wasUsed reports whether the data directory has ever belonged to a cluster. The argument "previous" is the previous version of
+// member.json. That file can exist even in an unused directory, after a crash during the first start.
 func wasUsed(fsys vfs.FS, dir string, previous memberfile.File) (bool, error) {
 	if previous.ClusterID != 0 || hasDiscarded(previous) {
 		return true, nil

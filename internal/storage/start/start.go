@@ -16,8 +16,8 @@ type Facts struct {
 	// Conflict is true if the member has found that a disaster recovery has split its cluster into independent parts. The file
 	// branches.json records this. If that file is unreadable, Conflict is true too.
 	Conflict bool
-	// Discardable is true if Options.Rejoin may discard the member's data to resolve a conflict with another cluster. This is allowed
-	// only if Rejoin was still off when the conflict was detected. An option that was left on by mistake thus cannot destroy data.
+	// Discardable is true if the member detected a conflict with another cluster while Options.Rejoin was off. Only then may Rejoin
+	// discard the member's data to resolve the conflict. So an operator who has left Rejoin on by mistake loses no data.
 	Discardable bool
 
 	// The caller of Inspect adds the following facts.
@@ -101,7 +101,7 @@ const (
 	Discard
 )
 
-// State classifies a data directory at the start of a member. If several states apply, stateOf selects one.
+// State is the condition in which a starting member finds its data directory. If several states apply, stateOf selects one.
 type State uint8
 
 // The states of a directory.
@@ -144,7 +144,7 @@ func Decide(f Facts, o Options) Decision {
 	return Decision{Action: action, State: state, Automatic: discardsWithoutRequest && !f.mayBeUnique()}
 }
 
-// mayBeUnique reports whether the directory may contain writes that the other members lack.
+// mayBeUnique reports whether this member's data directory may contain writes that the other members lack.
 func (f Facts) mayBeUnique() bool { return f.File.DataMismatch || f.Conflict }
 
 // stateOf classifies a data directory at startup. The order of the cases matters: the checks for data loss must come first. Otherwise
@@ -156,8 +156,8 @@ func stateOf(f Facts, o Options) State {
 	case f.Identity == Missing && !f.Used:
 		return New
 	case f.Identity != Valid:
-		// The directory has belonged to a cluster, or may have. Do not treat the member as new, because a new member
-		// could form a second cluster.
+		// The member's identity is missing or invalid, but the directory may have belonged to a cluster. Do not treat the member as
+		// new, because a new member could form a second cluster.
 		return LostIdentity
 	case file.Left && len(file.RejoinAt) > 0:
 		return RemovedWhileAbsent

@@ -36,7 +36,8 @@ func (i Identity) Same(other Identity) bool {
 
 func (osFS) Identify(name string) (Identity, error) {
 	info, err := os.Stat(name)
-	// On Windows, the first comparison reads the ID of the file. Compare now, because the name can later refer to another file.
+	// On Windows, the file's ID is looked up by name only at the first call of os.SameFile. Force this lookup now, because the name can
+	// later refer to another file.
 	_ = os.SameFile(info, info)
 	return Identity{info: info}, err
 }

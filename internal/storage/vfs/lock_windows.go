@@ -6,9 +6,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// lockFile locks f until f is closed. On Windows, other processes cannot read locked bytes. To keep
-// the content readable, lockFile locks only one byte after its end. If the argument shared is true,
-// several processes can hold the lock at the same time.
+// lockFile locks f until f is closed. It locks a single byte far beyond the end of the file, because on Windows other processes cannot
+// read locked bytes. If shared is true, several processes can hold the lock at the same time.
 func lockFile(f *os.File, shared bool) error {
 	flags := uint32(windows.LOCKFILE_FAIL_IMMEDIATELY)
 	if !shared {

@@ -73,7 +73,8 @@ type Mem struct {
 	// Capacity is the maximum number of allocated bytes; 0 means unlimited. Operations
 	// that need more return ENOSPC. Use [Mem.Resize] to change it later.
 	Capacity int64
-	// CanExchange enables [Exchange], which not every real file system supports.
+	// CanExchange makes this file system support [Exchange], the atomic swap of two files or directories. Some real file systems lack
+	// this operation.
 	CanExchange bool
 
 	mu             sync.Mutex

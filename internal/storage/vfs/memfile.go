@@ -132,7 +132,8 @@ func (n *inode) missingPages(off, k int64) int64 {
 	return count
 }
 
-// sync makes all data durable, except data whose last sync failed and that was not written again.
+// sync makes the written data durable. The exception is data for which an earlier sync has failed: such data must be written again
+// before it can become durable.
 func (n *inode) sync() {
 	if n.failedSync == 0 {
 		n.undo = n.undo[:0]

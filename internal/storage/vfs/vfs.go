@@ -20,8 +20,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
-// IsNoSpace reports whether err means that the disk is full, that a quota is exceeded, or that no file
-// descriptor is free. A later attempt can succeed. For a message, distinguish the causes with [posix.LacksDescriptors].
+// IsNoSpace reports whether err means a full disk, an exceeded disk quota, or a lack of file descriptors. A retry may succeed later. To
+// name the right cause in an error message, use [posix.LacksDescriptors].
 func IsNoSpace(err error) bool {
 	noDiskSpace := posix.IsError(err, syscall.ENOSPC) || posix.IsError(err, syscall.EDQUOT)
 	return noDiskSpace || posix.LacksDescriptors(err)

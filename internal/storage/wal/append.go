@@ -26,8 +26,8 @@ func (l *Log) Append(batches ...Batch) error {
 	if size == 0 || err != nil {
 		return err
 	}
-	// Reserve sectors so that the log can be truncated even on a full disk. The truncation record needs one sector. New entries can be
-	// truncated only after a snapshot was recorded too, so they need a larger reserve.
+	// Keep spare sectors, so that the log can be truncated even on a full disk. Recording a truncation takes one sector. Keep more if
+	// this write adds entries: before they can be truncated, the log must also record a snapshot.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
 		spare = 4

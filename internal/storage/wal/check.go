@@ -41,7 +41,7 @@ func (l *Log) findFile(path string, file vfs.File) error {
 	return nil
 }
 
-// findCurrent calls findFile for the current segment.
+// findCurrent checks that the file of the newest WAL segment is still in dir, and has not been replaced by another file.
 func (l *Log) findCurrent(dir string) error {
 	segments := l.inUse()
 	if len(segments) == 0 {

@@ -6,8 +6,8 @@ type writeChecker struct {
 	scanner *scanner
 	// The log contains the entries with base < index <= last. Both bounds are updated as each record of the write is checked.
 	base, last uint64
-	// nextIndex and nextTerm are the index and the term of the next log entry. nextIndex is 0 if they are unknown; a record that states
-	// them must then precede the entry.
+	// nextIndex and nextTerm are the index and the term of the next log entry. nextIndex is 0 if they are unknown. In that case, a WAL
+	// record with the index and the term must come before the next entry.
 	nextIndex, nextTerm uint64
 	lastPending         bool   // last has changed, and no op contains it yet
 	lastLocation        int64  // as in segment
@@ -25,7 +25,8 @@ func (w *writeChecker) endEntries(ops []op) []op {
 	return ops
 }
 
-// add checks the next record of the write, and appends its changes to ops.
+// add validates r, the next record of a log write that is being read back from disk. It appends to ops the changes that r makes to the
+// log.
 func (w *writeChecker) add(r record, ops []op) ([]op, error) {
 	s := w.scanner
 	at := r.position()
@@ -67,7 +68,8 @@ func (w *writeChecker) add(r record, ops []op) ([]op, error) {
 	return ops, s.corrupt("unexpected record of kind %d inside a write", r.kind)
 }
 
-// addEntry implements the method add for a record that contains a log entry. It skips the data of the entry.
+// addEntry checks a WAL record that contains a Raft log entry, without decoding the entry's data. For some entries, it appends their
+// location in the file to ops. It is a part of the method add.
 func (w *writeChecker) addEntry(r record, ops []op) ([]op, error) {
 	s := w.scanner
 	if w.nextIndex == 0 {

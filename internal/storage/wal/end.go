@@ -160,7 +160,8 @@ func (l *Log) recordEnd() error {
 	return nil
 }
 
-// writeEndRecord overwrites the record in place, so that it needs no free space.
+// writeEndRecord saves l.end, which marks how far the log is known to be durable. It overwrites the previous [endRecord] in place, so
+// the write needs no free disk space.
 func (l *Log) writeEndRecord() error {
 	if err := l.openEndFile(); err != nil && !vfs.IsNoSpace(err) {
 		return err

@@ -61,7 +61,7 @@ var bodySize = [kindEnd]uint32{
 const (
 	recordHeaderSize = 5 // kind and body length
 	maxBodySize      = 32
-	// maxRecordSize is the size of the largest record that is not an entry.
+	// maxRecordSize is the maximum size in bytes of a WAL record. It does not apply to records that contain a Raft entry.
 	maxRecordSize = recordHeaderSize + maxBodySize
 )
 
@@ -104,8 +104,8 @@ func sealSector(sector []byte, at sectorPlace, typ byte) uint32 {
 	return crc
 }
 
-// writeNumberIn returns the write number from the first sector of a write, which starts with the begin record. The caller
-// must still verify the sector.
+// writeNumberIn returns the sequence number of a write to the log. The number is in the first record of the write's first sector. The
+// caller must still verify the sector.
 func writeNumberIn(firstSector []byte) uint64 {
 	return binary.LittleEndian.Uint64(firstSector[recordHeaderSize:])
 }

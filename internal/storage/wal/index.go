@@ -111,8 +111,8 @@ func (x *entryIndex) dropThrough(base Position) {
 	}
 }
 
-// locationBefore returns the position in x.locations of the last location at or before
-// entry i. It returns -1 if there is none.
+// locationBefore finds a starting point for reading log entry i from disk. It returns the slice index of the last element of
+// x.locations whose log index is at most i, or -1 if there is none.
 func (x *entryIndex) locationBefore(i uint64) int {
 	return sort.Search(len(x.locations), func(k int) bool { return x.locations[k].index > i }) - 1
 }

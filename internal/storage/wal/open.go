@@ -69,10 +69,10 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	return l, nil
 }
 
-// repair makes the last complete log write durable. Only then does it remove obsolete files, which the log may need until that point.
+// repair makes the last complete log write durable. Only then is it safe to remove the obsolete files.
 //
-// After a torn write, the log continues in the next segment. repair does not erase the torn write, because a failed sync and a power
-// failure could undo the erasure. The old sectors would then look like damage.
+// A torn write is left in place, and the log continues in the next segment. Erasing the write would be unsafe: after a failed sync and
+// a power failure, its sectors could reappear and look like damage.
 func (f *recovery) repair() error {
 	if f.seq > 0 {
 		if err := f.persistLastWrite(); err != nil {

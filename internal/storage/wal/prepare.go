@@ -62,8 +62,8 @@ type preparer struct {
 
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
-	// zeroAt delays filling the next segment with zeros. For example, 0.25 means: continue when more than 25% of the current segment is
-	// used. See [preparer.throttle].
+	// zeroAt says when to continue filling the next segment file with zeros. It is a fraction of the current segment: 0.25 means once
+	// more than 25% of that segment is used. See [preparer.throttle].
 	zeroAt float64
 }
 
@@ -499,8 +499,9 @@ func (p *preparer) removeFiles(segs []*segment) error {
 	return nil
 }
 
-// wantsToRecycle reports whether the file of the obsolete segment seg should be reused for the next segment. Reuse requires filling the
-// file with zeros. The log skips this work if Options.Synchronous is set or the average write is large. The caller holds mu.
+// wantsToRecycle reports whether the file of the obsolete segment seg should be reused for the next segment. Reuse has a cost, because
+// the file must be filled with zeros. Files are not reused if Options.Synchronous is set or the average write is large. The caller
+// holds mu.
 func (p *preparer) wantsToRecycle(seg *segment) bool {
 	writesZeros := !p.options.Synchronous && p.averageWrite < largeWrite
 	return writesZeros && p.recycled == "" && seg.size == p.nextSize

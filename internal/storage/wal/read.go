@@ -2,7 +2,7 @@ package wal
 
 const (
 	readBufferSize = 128 << 10
-	// arenaSize is the size in bytes of a buffer that holds the data of several small entries.
+	// arenaSize is the size in bytes of a buffer that small log entries share when they are read. This saves an allocation per entry.
 	arenaSize = 64 << 10
 )
 

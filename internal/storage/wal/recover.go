@@ -127,8 +127,8 @@ func (f *recovery) listSegments() ([]uint64, error) {
 		}
 	}
 	slices.Sort(numbers)
-	// Use only the segments after the last gap in the numbers. A gap does not prove damage: a power failure can undo the deletion of
-	// some old segments.
+	// Use only the newest segments with consecutive numbers: of 2, 5 and 6, use 5 and 6. A gap does not prove damage, because a deleted
+	// old segment can reappear after a power failure.
 	afterGap := max(len(numbers)-1, 0)
 	for afterGap > 0 && numbers[afterGap-1]+1 == numbers[afterGap] {
 		afterGap--

@@ -42,8 +42,8 @@ func (p *preparer) allocateReserve() error {
 	return nil
 }
 
-// useReserve turns the preallocated spare file into the next log segment. With copy-on-write or a disk quota, even this can fail for
-// lack of space. useReserve then deletes the file to free its space.
+// useReserve turns the preallocated spare file into the next log segment. Despite the preallocation, this can fail for lack of space on
+// a copy-on-write file system or with a disk quota. useReserve then deletes the file to free its space.
 func (p *preparer) useReserve() (*segment, error) {
 	path := filepath.Join(p.dir, reserveName)
 	f, err := p.fs.OpenFile(path, os.O_RDWR)

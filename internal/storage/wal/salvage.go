@@ -40,10 +40,10 @@ type salvage struct {
 	inSync bool
 	// logCommit is the highest commit index found in the undamaged parts of the log.
 	logCommit uint64
-	// committed counts the collected entries that are known to be committed. These are entries[:committed].
+	// committed is how many of the salvaged log entries are known to be committed. These are entries[:committed].
 	committed uint64
-	// replacedStart is true while the log entry at start.Index has a term other than start.Term. The field "start" is the position
-	// after which entries are salvaged.
+	// replacedStart is true while the log disagrees with "start", the position after which entries are salvaged: the log's entry at
+	// that index has another term. No entries are collected in this state.
 	replacedStart bool
 }
 
@@ -54,8 +54,8 @@ type intactWrite struct {
 	commit      uint64 // the highest commit index in the write; its record comes after the entries
 }
 
-// intactRecord is a log record from a write with valid checksums. Depending on its kind, it contains a log entry, a snapshot position
-// (kindReset and kindSnapshot), or the commit index (kindState).
+// intactRecord is a record from a part of the log whose checksums are valid. Depending on its kind, it contains a log entry, a snapshot
+// position (kindReset and kindSnapshot), or the commit index (kindState).
 type intactRecord struct {
 	kind byte
 	Entry
@@ -163,8 +163,8 @@ func (s *salvage) add(r intactRecord) {
 	case r.kind == kindState:
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
-		// A snapshot record at s.start proves that this log contained the entry s.start. The next entry therefore continues from
-		// s.start, and can be recovered whatever its term is.
+		// The salvage collects the entries after the log position s.start. If the log has recorded a snapshot at that position, it must
+		// have contained that entry. The next entry is therefore a valid successor, whatever its term is.
 		if isStart && len(s.entries) == 0 {
 			s.inSync = true
 		}
@@ -198,7 +198,8 @@ func (s *salvage) addReset(at Entry) {
 	}
 }
 
-// keep retains only the first count collected entries. Call it when a later write has replaced the other entries.
+// keep truncates s.entries, the log entries salvaged so far, to the given length. Call it when a later write in the log has replaced
+// the rest.
 func (s *salvage) keep(count uint64) {
 	s.entries = s.entries[:count]
 	s.committed = min(s.committed, count)
@@ -221,8 +222,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// Append e only if the entry before it is certainly correct. A damaged write, which the scan has skipped, could have overwritten
-	// that entry. This is impossible if that entry is committed, or has the same term as e.
+	// If the scan has skipped a damaged write, that write may have replaced the entry before e. Then append e only if a replacement is
+	// ruled out: the entry before e is committed, or has the same term as e.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

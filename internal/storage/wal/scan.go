@@ -151,7 +151,8 @@ type record struct {
 	numbers   [4]uint64 // the body of the record; the methods below name its parts
 }
 
-// position returns the index and the term in a base, reset, position or snapshot record.
+// position returns the Raft index and term that r stores. Use it only for records of the types "base", "reset", "position" and
+// "snapshot".
 func (r *record) position() Position { return Position{Index: r.numbers[0], Term: r.numbers[1]} }
 
 // oldestSegment returns the number of the oldest segment that the log still needs. r must be a record of kindBase.
@@ -165,7 +166,7 @@ func (r *record) state() State {
 	return State{Term: r.numbers[0], Vote: r.numbers[1], Commit: r.numbers[2]}
 }
 
-// writeNumber returns the number of the write in a begin record.
+// writeNumber returns the sequence number of a log write. r must be the "begin" record with which that write starts.
 func (r *record) writeNumber() uint64 { return r.numbers[0] }
 
 // sectorCount returns the length, in sectors, of the write that ends with the commit record r.

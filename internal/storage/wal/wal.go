@@ -58,8 +58,8 @@ var (
 	// ErrFailed means that this or an earlier write or sync failed. The log accepts no
 	// more writes, because the content of the disk is unknown until the next Open.
 	ErrFailed = errors.New("wal: a write failed, and the log accepts no more writes")
-	// ErrNoSpace means that the disk is full and all prepared space is used. Repeat the
-	// call when there is space.
+	// ErrNoSpace means that the disk is full, and that the log has used up the space that it had preallocated. Repeat the call when
+	// there is space.
 	ErrNoSpace = errors.New("wal: no space left on the disk for the log")
 	// ErrClosed means that the log was closed.
 	ErrClosed = errors.New("wal: the log is closed")

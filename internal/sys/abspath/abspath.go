@@ -7,10 +7,10 @@ import (
 	"runtime"
 )
 
-// Of returns the absolute path of the file that path names now. The file does not have to exist. An empty path stays empty.
+// Of converts path to an absolute path, based on the current working directory. The file need not exist. An empty path stays empty.
 //
-// Of returns a relative path unchanged if the process may not enter a parent of its working directory, as after 'sudo -u'.
-// Only the relative path works then.
+// After 'sudo -u', for example, the process may lack access to a parent of its working directory. An absolute path would not work then,
+// so Of returns path unchanged.
 func Of(path string) string {
 	if path == "" || filepath.IsAbs(path) {
 		return path

@@ -62,8 +62,8 @@ func (a Access) Set(path string) error {
 	return a.setFile(f)
 }
 
-// HasDefaultOwner reports whether the file at path has the user and group that a new file would get. It ignores the user if a.UID is
-// set, and the group if a.GID is set.
+// HasDefaultOwner reports whether the file at path has the same owner and group as a newly created file. The owner is not compared if
+// a.UID is set. The group is not compared if a.GID is set.
 func (a Access) HasDefaultOwner(path string) bool {
 	info, fileErr := os.Stat(path)
 	parent, err := os.Stat(filepath.Dir(path))

@@ -90,8 +90,8 @@ func Bytes(data []byte) func(*os.File) error {
 	}
 }
 
-// Replace replaces a file, or the target of a symbolic link. An existing file keeps its mode and its access control list, and
-// also its owner if root replaces it. Only the owner can read a new file.
+// Replace atomically writes data to the file at path, following a symbolic link. An existing file keeps its mode and its access control
+// list. It also keeps its owner if this process runs as root. A new file is readable only by its owner.
 func Replace(path string, data []byte) error { return replace(path, data, Access{}) }
 
 // ReplaceSecret is like [Replace], but always sets the mode 0600.

@@ -22,7 +22,7 @@ const (
 	minDuration = 10 * time.Second
 )
 
-// warnInterval is the minimum time between two log lines about one task.
+// warnInterval is the minimum time between two log messages about failures of the same task.
 const warnInterval = time.Minute
 
 // Failure describes the failures of a task since its last success.

@@ -18,8 +18,8 @@ type Options struct {
 	// Grace is the time from SIGTERM to SIGKILL when [Run] terminates the program because the context has ended; 0 means 5 seconds. It
 	// does not apply if the user stops the program with a signal.
 	Grace time.Duration
-	// Deadline, if not nil, returns the time at which the child process is killed, regardless of Grace. It may extend that time until
-	// Run's context ends.
+	// Deadline, if not nil, returns the time at which the child process is killed, regardless of Grace. Until Run's context ends, each
+	// call may return a later time.
 	//
 	// A helper process enforces the deadline, even while this process is suspended. If this process is killed, the helper kills the
 	// child and its descendants.
@@ -110,7 +110,7 @@ func RunHelper(ctx context.Context, cmd *exec.Cmd) (Status, error) { return runH
 // Prepare performs the one-time initialization of [Run], so that Run starts and returns faster.
 // Call it before acquiring a lock, so that the lock is held for a shorter time.
 func Prepare() {
-	// The first use of os.Process is slow: it starts a process to detect kernel features.
+	// Use os.Process once now, because its first use is slow: Go starts an extra process to detect kernel features.
 	if p, err := os.FindProcess(os.Getpid()); err == nil {
 		_ = p.Release() // only closes a descriptor
 	}

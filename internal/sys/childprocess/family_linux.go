@@ -41,8 +41,8 @@ func (f *family) adoptOrphans(guarded bool) {
 
 // members returns the child process and its descendants, or false if /proc is not available.
 //
-// Zombies are omitted, because many containers never reap them. The exception is a direct child of this process, which is reaped soon.
-// Listing it makes the caller scan again, and find any process that it forked during this scan.
+// It omits zombies, because many containers never reap them. But it lists a zombie child of this process, which is reaped soon. That
+// child may have forked just before it died, and listing it makes the caller scan again.
 func (f *family) members() ([]processInfo, bool) {
 	all, ok := listProcesses()
 	self := os.Getpid()

@@ -17,9 +17,9 @@ type family struct {
 	// marker is an environment variable (NAME=VALUE) that identifies the child process and its descendants. No other process has it. It
 	// can be empty.
 	marker string
-	// unrelated lists the process groups that are known not to descend from the started program. It helps to find the program's
-	// orphans, which this process adopts. Each child of this process outside these groups counts as such an orphan. A nil map disables
-	// this rule.
+	// unrelated contains the process groups that are known not to descend from the started program. This process adopts the program's
+	// orphans, so each of its children in any other group is assumed to be such an orphan. If the map is nil, no such assumption is
+	// made.
 	unrelated map[int]bool
 }
 

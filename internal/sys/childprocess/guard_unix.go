@@ -19,10 +19,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guard is a watchdog process that kills the child process and its descendants. It is needed if this process is killed, crashes or is
-// suspended.
+// guard is a watchdog process. It kills a child process and its descendants if the child's parent is killed, crashes or is suspended.
 //
-// The guard reads the child's process group and a deadline from a pipe. It kills them when the deadline passes or the pipe is closed.
+// The parent sends the child's process group and a deadline through a pipe. The guard kills the group when the deadline passes or the
+// pipe is closed.
 type guard struct {
 	cmd  *exec.Cmd
 	pipe int // non-blocking, so that a suspended guard cannot block Run
@@ -30,8 +30,8 @@ type guard struct {
 }
 
 const (
-	// markerVariable is the environment variable that passes family.marker to the guard process. The guard uses this marker to
-	// recognize the processes that it must kill.
+	// markerVariable is the environment variable that tells the guard process which processes to kill. Its value is family.marker, a
+	// NAME=VALUE pair that only the child process and its descendants have in their environment.
 	markerVariable = "MARKER"
 	// messageSize is the size in bytes of a message to the guard process, which kills a process group at a deadline. The message
 	// contains that group and deadline. It is small enough for an atomic write to a pipe.
@@ -44,11 +44,12 @@ const (
 // guardArgs is the command line of the guard, the helper process that enforces [Options.Deadline]. It avoids the word "concord", so
 // that 'pkill -f concord' spares the guard.
 //
-// The flag --guard protects test binaries that do not call [RunGuard]. If started as a guard, they fail on the unknown flag instead of
-// running their tests again.
+// In a test, the test binary is started as the guard. If it does not call [RunGuard], the unknown flag --guard makes it fail instead of
+// running all its tests again.
 var guardArgs = []string{"lock-guard", "--guard"}
 
-// guardAvailable is true if this executable calls RunGuard.
+// guardAvailable is true once this program has called [RunGuard]. Only such a program can start a copy of itself as a watchdog process
+// ([guard]).
 var guardAvailable atomic.Bool
 
 // RunGuard is the entry point of the guard process. [Run] starts this executable again as a guard, which kills the child process if its
@@ -64,8 +65,9 @@ func RunGuard() {
 	guardAvailable.Store(true)
 }
 
-// newMarker returns an environment variable (NAME=VALUE) for one program. On Linux, this variable identifies the program's descendants even
-// after their parent has ended. Its name is unique, so that a nested 'concord lock' does not overwrite it.
+// newMarker returns an environment variable (NAME=VALUE) that tags one child process. Its descendants inherit the variable, so on Linux
+// they can be found even after their parent has ended. The name is random, so that a nested 'concord lock' does not overwrite the
+// variable.
 func newMarker() string { return "LOCK_GUARD_" + rand.Text() + "=1" }
 
 // startGuard starts a [guard]: a helper process that kills the child process if this process dies or is suspended. It returns nil if
@@ -103,7 +105,7 @@ func (g *guard) send(group int, deadline time.Time) {
 	_, _ = unix.Write(g.pipe, message) // fails only if the guard was killed or suspended
 }
 
-// stop kills the guard process. The program that it guards and the program's descendants keep running. g can be nil.
+// stop kills only the watchdog process g. The supervised child process and its descendants keep running. g can be nil.
 func (g *guard) stop() {
 	if g != nil {
 		_ = g.cmd.Process.Kill()
@@ -131,8 +133,8 @@ func guardFamily() {
 	}
 }
 
-// awaitDeadline runs in the guard process. It reads messages with a deadline and a process group from standard input, until the most recent
-// deadline has passed or the input is closed. It returns the process group to kill.
+// awaitDeadline runs in the guard, a helper process that kills a process group at a deadline. Each message on standard input sets a new
+// group and deadline. awaitDeadline returns the group once the deadline passes or the input is closed.
 func awaitDeadline() int {
 	group, deadline := noGroup, time.Duration(math.MaxInt64)
 	for {

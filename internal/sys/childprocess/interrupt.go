@@ -13,8 +13,8 @@ import (
 
 // These variables are global, because signal handlers and child processes belong to the whole operating system process.
 var (
-	// This pointer is set once main has called NotifyContext. With that call, main promises to start all child processes through this
-	// package. The package may then adopt orphaned processes and reap any child.
+	// The variable "command" is nil until main calls NotifyContext. A program that makes this call must start all its child processes
+	// through this package. That makes it safe for the package to adopt orphaned processes and to reap any child.
 	command atomic.Pointer[interruption]
 	// running is locked during Run if command is set.
 	running sync.Mutex
@@ -26,8 +26,8 @@ type interruption struct {
 	// signal is the signal that has ended ctx, or 0.
 	signal atomic.Int32
 	always chan os.Signal // SIGINT and SIGTERM
-	// These channels let [Options.interrupted] wait until any pending signal has been handled. A send on "idle" succeeds only while no
-	// signal is being handled. "canceled" is closed after ctx and all its child contexts are canceled.
+	// [Options.interrupted] uses these channels to wait until a pending signal has been handled. A send on the channel idle blocks
+	// while a signal is being handled. The other channel is closed once ctx and all its child contexts are canceled.
 	idle, canceled chan struct{}
 	// This channel receives SIGHUP and SIGQUIT, unless the process ignores these signals. It receives nothing while [ReleaseHangup] is
 	// in effect, or while a child process runs with [Options.Reloads].
@@ -71,7 +71,7 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 	return ctx, stop
 }
 
-// await returns the first signal, or signal 0 if ctx ends first.
+// await waits until an OS signal interrupts this process, and returns the signal. It returns signal 0 if ctx ends first.
 func (i *interruption) await(ctx context.Context) os.Signal {
 	for {
 		select {
@@ -88,7 +88,8 @@ func (i *interruption) await(ctx context.Context) os.Signal {
 
 // interrupted waits until pending signals are handled, and reports whether a signal has canceled the context [Options.Interrupted].
 //
-// Call it after signal.Notify. It detects signals that arrived before that call, which [Run] cannot forward to the child process.
+// [Run] cannot forward a signal to the child process if the signal arrives before signal.Notify. To detect such a signal, call this
+// method after signal.Notify.
 func (o *Options) interrupted() bool {
 	if i := command.Load(); i != nil {
 		idle := i.idle

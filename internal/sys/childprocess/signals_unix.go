@@ -21,8 +21,8 @@ var (
 	suspendSignals = []os.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU}
 )
 
-// prepareSignals makes Run faster by installing some signal handlers once, for the life of the process. Run would otherwise install and
-// remove them, at two thread switches each time. Only signals that Go ignores by default get such a permanent handler.
+// prepareSignals makes Run faster by installing some signal handlers permanently. Otherwise each call of Run would install and remove
+// them, and each such change costs two OS thread switches. Only signals that Go ignores by default get a permanent handler.
 func prepareSignals() {
 	signal.Notify(make(chan os.Signal, 1), append(slices.Clone(quietSignals), syscall.SIGCHLD)...)
 }
@@ -45,7 +45,8 @@ func (p *process) releaseSignals() {
 	signal.Stop(p.children)
 }
 
-// repeatedSignal is the time in which two SIGTERMs count as one: timeout(1) signals both its child and its process group.
+// repeatedSignal is the interval within which two SIGTERMs count as one. Under timeout(1), a process gets the signal twice: once
+// directly, and once through its process group.
 const repeatedSignal = 50 * time.Millisecond
 
 // forward passes a received signal on to the child process. SIGTERM and terminal signals such as SIGINT go to its whole process group.
@@ -104,7 +105,7 @@ func (p *process) forwardEnd(s syscall.Signal) {
 
 // endRemaining handles a stop signal such as SIGINT by sending SIGTERM to the child's remaining descendants.
 //
-// A repeated stop signal also schedules SIGKILL, but only once remainingTime has passed. An earlier repeat may be unintended:
+// If the stop began at least remainingTime ago, it also schedules SIGKILL. A signal that is repeated sooner may be unintended:
 // timeout(1) sends each signal twice.
 func (p *process) endRemaining() {
 	p.setStopping()

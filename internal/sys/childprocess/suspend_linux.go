@@ -20,7 +20,7 @@ var suspendable = sync.OnceValue(func() bool {
 	return swapHandler(syscall.SIGTSTP, nil) != ignore
 })
 
-// suspensions returns the signals of job control that Run handles.
+// suspensions returns the suspend signals, such as SIGTSTP, that [Run] catches.
 func suspensions() []os.Signal {
 	return slices.DeleteFunc(slices.Clone(suspendSignals), func(s os.Signal) bool { return s == syscall.SIGTSTP && !suspendable() })
 }

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal is the controlling terminal of this process. All methods except lend accept nil, which means
-// that there is no controlling terminal.
+// terminal is the controlling terminal of this process. A nil *terminal means that there is none. All methods except lend work on a nil
+// receiver.
 type terminal struct {
 	fd      int
 	own     int              // the process group of this process
@@ -100,7 +100,8 @@ func (t *terminal) reclaim() {
 	}
 }
 
-// setForeground ignores errors: if the terminal was closed, the processes receive SIGHUP anyway.
+// setForeground makes the given process group the terminal's foreground group. It ignores errors: if the terminal was closed, the
+// group's processes receive SIGHUP anyway.
 func (t *terminal) setForeground(group int) {
 	signal.Ignore(syscall.SIGTTOU) // otherwise the call fails in a background process
 	defer signal.Notify(t.signals, syscall.SIGTTOU)

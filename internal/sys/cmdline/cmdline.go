@@ -23,8 +23,8 @@ func Redact(args []string) []string {
 	return shown
 }
 
-// Hide overwrites the credentials in the memory from which Unix systems read the process list. os.Args keeps
-// its content. Call Hide before other code keeps or replaces an element of os.Args.
+// Hide keeps credentials on the command line from showing in ps(1) on Unix. It overwrites them with asterisks in the original argument
+// strings, and gives os.Args intact copies. Call Hide before other code saves or replaces an element of os.Args.
 func Hide() {
 	if runtime.GOOS == "windows" { // os.Args is a copy there
 		return

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// capacity is the maximum number of records that wait for the handler.
+	// capacity is the maximum number of log messages that can wait in the queue to be written.
 	capacity = 4096
-	// flushTimeout is how long [Flush] waits for the handler.
+	// flushTimeout is how long [Flush] waits for the queued log records to be written.
 	flushTimeout = time.Second
 )
 
@@ -34,9 +34,10 @@ func Wrap(l *slog.Logger) *slog.Logger {
 	return slog.New(handler{next: l.Handler(), queue: &queue{root: l.Handler()}})
 }
 
-// Flush waits up to one second until the queued log records of l are written. It does nothing if l has no queue.
+// Flush waits until the queued log records of l are written. It does nothing if l has no queue.
 //
-// The time limit counts from when the handler began its current record. So if the handler is stuck, repeated calls do not wait again.
+// Flush gives up one second after the write that is now in progress began. So if the log output is stuck, repeated calls do not each
+// wait a second.
 func Flush(l *slog.Logger) {
 	if l == nil {
 		return

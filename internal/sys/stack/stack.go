@@ -14,7 +14,7 @@ func useFrame(use bool) byte {
 	return 0
 }
 
-// touch writes and reads the buffer frame, so that the compiler cannot remove the buffer from the caller's stack.
+// touch writes and reads every byte of its argument, so that the compiler cannot optimize away the array on the caller's stack.
 func touch(frame []byte) byte {
 	for i := range frame {
 		frame[i] = byte(i) ^ frame[i/2]

@@ -10,8 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Method counts the calls of one gRPC method. The metrics have the names of
-// go-grpc-prometheus, which etcd uses.
+// Method counts the calls of one gRPC method. Its metrics are named like those of the library go-grpc-prometheus, which etcd uses.
 type Method struct {
 	epoch time.Time // time zero of Begin; time.Since is cheaper than time.Now
 
@@ -44,7 +43,7 @@ func newMethod(service, name, kind string) *Method {
 	return &Method{kind: kind, service: service, name: name, epoch: time.Now()}
 }
 
-// Begin counts a started call. The caller passes the result to End.
+// Begin counts a started call and returns its start time. Pass this time to End when the call has finished.
 func (c *Method) Begin() time.Duration {
 	c.started.Add(1)
 	return time.Since(c.epoch)

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Events counts the events of a member. The zero value is ready to use. Events is
-// safe for concurrent use.
+// Events collects a member's counters and latencies for the metrics, such as failed proposals and log sync times. The zero value is
+// ready to use. Events is safe for concurrent use.
 type Events struct {
 	operations      [observe.OpCount + 1]operation
 	phases          [len(phaseNames)]kv.DurationRecorder

@@ -56,7 +56,7 @@ type Metrics struct {
 	source   Source
 	events   *Events
 	registry *prometheus.Registry
-	// Both handlers serve the metrics. The second one omits the names and prefixes of stored keys.
+	// Both fields serve the metrics over HTTP. The handler in the field restricted omits the names and prefixes of stored keys.
 	handler, restricted http.Handler
 
 	descs []*prometheus.Desc // descs[i] describes families[i]

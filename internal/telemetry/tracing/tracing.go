@@ -54,8 +54,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Enabled reports whether the configuration or the environment sets an endpoint for traces,
-// and OTEL_SDK_DISABLED and OTEL_TRACES_EXPORTER do not disable them.
+// Enabled reports whether tracing is on. Tracing needs an endpoint, from c or from the environment. It can be turned off with
+// OTEL_SDK_DISABLED or OTEL_TRACES_EXPORTER=none.
 func (c Config) Enabled() bool {
 	return c.enabled("TRACES") && os.Getenv("OTEL_TRACES_EXPORTER") != "none"
 }

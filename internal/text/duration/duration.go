@@ -66,7 +66,7 @@ func unitOf(word string) (unit string, factor time.Duration) {
 	return "", 0
 }
 
-// Value is the value of a flag with the syntax of [Parse].
+// Value is a duration that can be used as a command-line flag. It accepts the same syntax as [Parse].
 type Value time.Duration
 
 // Flag sets *p to initial, and returns a flag value that changes *p.

@@ -117,7 +117,7 @@ func (f field) checkScalar(raw []byte) error {
 	case raw[0] == 'n' && f.nonnull:
 		return fmt.Errorf("the field %s contains null; set a value, or omit it", f.name)
 	case raw[0] == 'n':
-	// Only "" and the number 0 are rejected. A string such as the duration "0s" is accepted.
+	// A field marked as nonzero rejects only "" and the number 0. It accepts a string such as the duration "0s".
 	case f.nonzero && (string(raw) == `""` || isNumber && !bytes.ContainsAny(raw, "123456789")):
 		return fmt.Errorf("the field %s cannot be %.20s; to use the default, omit it", f.name, raw)
 	case raw[0] == '"':

@@ -71,8 +71,8 @@ func BrokenUTF16(data []byte) (line int, broken bool) {
 	return line, len(data) > 0
 }
 
-// UnpairedSurrogate returns the offset of the first escape in valid JSON that is half of a character,
-// such as \ud800, or -1. Package json replaces such an escape by U+FFFD without an error.
+// UnpairedSurrogate searches valid JSON for half of a UTF-16 surrogate pair, such as a lone \ud800. It returns the offset of the first
+// such escape, or -1. Package json would silently replace the escape by U+FFFD.
 func UnpairedSurrogate(json []byte) int {
 	const size = len(`\ud800`)
 	unitAt := func(i int) rune {

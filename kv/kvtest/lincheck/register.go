@@ -26,8 +26,8 @@ func (r register) may(rev kv.Revision) bool {
 	return rev == r.at
 }
 
-// before(rev) reports whether a change at the revision rev can follow the key's last known change. An unknown revision (rev == 0)
-// always can.
+// before reports whether the key's last known change is older than the revision rev. It also returns true if rev is 0, which means
+// unknown.
 func (r register) before(rev kv.Revision) bool { return rev == 0 || rev > r.at }
 
 // registers returns a porcupine model in which each key is an independent register.

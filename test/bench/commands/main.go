@@ -102,7 +102,7 @@ func (m *member) connect() (*client.Client, error) {
 	return client.New(client.Config{Endpoints: []string{m.addr}, Timeout: time.Minute})
 }
 
-// command returns a concord command for this member.
+// command prepares a run of the concord CLI with args, using this member as its endpoint.
 func (m *member) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(m.program, args...)
 	cmd.Env = append(os.Environ(), "CONCORD_ENDPOINTS="+m.addr)

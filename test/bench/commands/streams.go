@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// streamChanges is the number of changes that each stream receives after its idle time.
+// streamChanges is the number of key changes that the benchmark sends to each event stream, after it has measured the memory of the
+// idle streams.
 const streamChanges = 20
 
 // measureStreams measures how much the resident memory of the member grows with each event stream.

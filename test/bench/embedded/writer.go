@@ -16,8 +16,8 @@ import (
 // writerLoad contains the parameters of the function measureWriter.
 type writerLoad struct {
 	rounds, calls int
-	// These are sizes in bytes. "record" is the size of a plain file write, the baseline without Concord. It should match the Raft log
-	// record of one put. "value" is the size of the value of a put.
+	// The field value is the size of each put's value, in bytes. The benchmark compares the puts with plain file writes of "record"
+	// bytes each. "record" should equal the size of one put in the Raft log.
 	record, value int
 }
 

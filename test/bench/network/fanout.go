@@ -175,7 +175,8 @@ func (e *eventCounter) receive(n int, latency *bench.Histogram) error {
 	return nil
 }
 
-// parseEvent returns the revision of an encoded watch event and the start time of its put.
+// parseEvent returns the revision of an encoded watch event, and the time at which the benchmark began the put that caused it. The
+// benchmark stores this time, in nanoseconds, at the start of the value.
 func parseEvent(event []byte) (revision, put int64) {
 	eachField(event, func(num protowire.Number, pair []byte, _ uint64) {
 		if num != 2 { // Event.kv

@@ -89,7 +89,7 @@ var lockOperations = map[string]func(ctx context.Context, c *servers, l load, du
 	"lockqueue": lockQueue,
 }
 
-// lockPairs measures callers that acquire and release locks with different names.
+// lockPairs benchmarks locks without contention: each caller repeatedly acquires and releases its own lock.
 func lockPairs(ctx context.Context, c *servers, l load, duration time.Duration) (measurement, error) {
 	lockers, err := newLockers(c, l)
 	if err != nil {

@@ -208,7 +208,7 @@ func (s *settings) compare(ctx context.Context, clusters []*servers, op string) 
 	return nil
 }
 
-// alternate measures one operation in s.rounds rounds. It returns the results of each cluster.
+// alternate runs the benchmark op on each cluster in turn, for s.rounds rounds. It returns one list of results per cluster.
 func (s *settings) alternate(ctx context.Context, clusters []*servers, op string, l load) ([][]result, error) {
 	results := make([][]result, len(clusters))
 	order := indices(len(clusters))

@@ -144,7 +144,7 @@ func (l pacedLoad) run(ctx context.Context, do pacedCall, first int, d time.Dura
 	return m, failures[0].Load(), failures[1].Load()
 }
 
-// formatPaced formats the medians of the rounds, and the failures of all rounds.
+// formatPaced summarizes the benchmark rounds in one line: the median CPU usage and latencies, and the total number of failed requests.
 func formatPaced(rounds []pacedResult) string {
 	var failed, again int64
 	for _, r := range rounds {

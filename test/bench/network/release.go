@@ -80,8 +80,9 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 	return err
 }
 
-// compareStores runs the benchmark r on one cluster per store, and prints the results. It calls itself until all clusters are started.
-// Clusters are not reused between benchmarks, because a faster store would then begin with more data.
+// compareStores runs the benchmark r on one new cluster per store, and prints the results. It starts the clusters recursively; the
+// argument clusters holds those already running. Clusters are not reused between benchmarks, because a faster store would then begin
+// with more data.
 func (s *settings) compareStores(ctx context.Context, r releaseRow, clusters []*servers) error {
 	if len(clusters) < len(r.stores) {
 		return s.withCluster(ctx, r.stores[len(clusters)], func(ctx context.Context, c *servers) error {

@@ -73,7 +73,8 @@ func (s *settings) benchCommand(op string) measureRound {
 	}
 }
 
-// goClient calls op from goroutines of this process, with one connection per member. A single caller uses the leader.
+// goClient returns a benchmark in which the given number of goroutines call the operation op. They use at most one connection per
+// member. If there is only one goroutine, it connects to the leader.
 func (s *settings) goClient(op string, callers int) measureRound {
 	return func(ctx context.Context, c *servers) (result, error) {
 		m, err := s.measure(ctx, c, op, load{callers, min(callers, len(c.endpoints))}, s.duration)

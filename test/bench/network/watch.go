@@ -259,8 +259,8 @@ func (w *watchers) neverRead(ctx context.Context, i int) error {
 	return err
 }
 
-// change puts random watched keys into the cluster c, changeRate times per second, until ctx ends. If c is the cluster that w watches,
-// it counts the puts in w.changed.
+// change writes to a randomly chosen watched key in the cluster c, changeRate times per second, until ctx ends. The writes are counted
+// in w.changed only if w watches that cluster.
 func (w *watchers) change(ctx context.Context, c *servers) error {
 	const putters = 10
 	return runAll(putters, func(i int) error {

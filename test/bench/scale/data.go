@@ -41,7 +41,7 @@ func (b *benchmark) fill(ctx context.Context) error {
 	})
 }
 
-// check reads all keys from each member, including those that the load has created.
+// check verifies the data of each member by reading all keys. This includes the keys that were written while the benchmark ran.
 func (b *benchmark) check(ctx context.Context) error {
 	return bench.ForEach(ctx, len(b.members), len(b.members), func(i int) error {
 		m := b.members[i]

@@ -88,7 +88,7 @@ func (b *benchmark) close() {
 	}
 }
 
-// awaitWrite waits until a put succeeds on m, which has then applied all earlier writes.
+// awaitWrite retries a put on the member m until it succeeds. The success proves that m has applied all earlier writes.
 func (b *benchmark) awaitWrite(ctx context.Context, m *cluster.Member) error {
 	return cluster.Retry(ctx, stepTimeout, func(ctx context.Context) error {
 		_, err := kv.Put(ctx, b.direct[m], "ready", m.Name)

@@ -8,7 +8,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// growToThree starts the stopped members, and waits until all three members vote and write.
+// growToThree starts the stopped members, and waits until all three members are voters and accept writes.
 func (b *benchmark) growToThree(ctx context.Context) error {
 	for _, m := range b.members {
 		if m.Process != nil {
@@ -61,7 +61,8 @@ func (b *benchmark) transferLeadership(ctx context.Context) error {
 	return err
 }
 
-// checkAndRemoveFollower frees the memory and the disk space for a new member.
+// checkAndRemoveFollower runs b.check, and then destroys one follower and removes it from the cluster. This frees memory and disk space
+// for a new member.
 func (b *benchmark) checkAndRemoveFollower(ctx context.Context) error {
 	if err := b.check(ctx); err != nil {
 		return err

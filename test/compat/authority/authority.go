@@ -101,8 +101,8 @@ func (a *Authority) Path(name string) string { return filepath.Join(a.dir, name+
 // Key returns the name of the file that contains a certificate's private key.
 func (a *Authority) Key(name string) string { return filepath.Join(a.dir, name+".key") }
 
-// Flags returns etcd's flags for a member with the certificates "server" and "peer". The
-// member requires client certificates from this authority.
+// Flags returns the TLS flags for an etcd member. The member presents this authority's certificate named "server" to clients, and the
+// one named "peer" to other members. Both clients and members must present a certificate from this authority.
 func (a *Authority) Flags() []string {
 	return []string{
 		"--cert-file", a.Path("server"), "--key-file", a.Key("server"),

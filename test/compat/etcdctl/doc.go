@@ -1,3 +1,3 @@
-// Package etcdctl runs etcd's etcdctl with etcd and with three members of "concord
-// dev", and compares the output.
+// Package etcdctl runs the same etcdctl commands against etcd and against a three-member "concord dev" cluster, and compares the
+// output.
 package etcdctl

@@ -30,7 +30,7 @@ type Cluster struct {
 	Conns []*grpc.ClientConn
 }
 
-// Start starts a cluster of the server with the given name.
+// Start starts an etcd cluster if name is "etcd", and otherwise a Concord cluster.
 func Start(tb testing.TB, name string, members int, opts ...Option) *Cluster {
 	tb.Helper()
 	if name == "etcd" {

@@ -73,7 +73,8 @@ func goBuild(ctx context.Context, module, pkg, file string, flags ...string) err
 	return nil
 }
 
-// cachePath returns the file for a program in a directory below Go's build cache.
+// cachePath returns where to cache the executable that is built with the given name and flags. The path lies inside Go's build cache
+// directory.
 func cachePath(name string, flags ...string) (string, error) {
 	cache, err := Run("go", "env", "GOCACHE")
 	if err != nil {

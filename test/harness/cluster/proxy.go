@@ -87,8 +87,8 @@ type route struct {
 	to     int
 }
 
-// isCut reports whether the proxy currently blocks one direction of a connection. If the parameter "back" is false, it checks the
-// data from the member that opened the connection. Otherwise, it checks the data that is sent to this member.
+// isCut reports whether the proxy currently blocks one direction of a connection. The direction is from the dialing member to the
+// listening member, or the reverse if "back" is true.
 func (p *Proxy) isCut(r route, back bool) bool {
 	if p.isolated == noMember {
 		return false
@@ -104,7 +104,7 @@ func (p *Proxy) isCut(r route, back bool) bool {
 	return p.cutIn && p.isolated == to || p.cutOut && p.isolated == from
 }
 
-// wait waits until the route is not cut. It returns false if the proxy is closed.
+// wait blocks while the traffic on the route r is cut off. It returns false if the proxy is closed.
 func (p *Proxy) wait(r route, back bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

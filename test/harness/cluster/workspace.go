@@ -30,8 +30,8 @@ func (w *Workspace) AddFlags() {
 	flag.BoolVar(&w.Keep, "keep", false, "keep data and logs after a successful run")
 }
 
-// Prepare makes the root of the repository the working directory, so that all relative paths
-// start there. Then it creates the directory and builds the program.
+// Prepare changes the working directory to the root of the repository, so that all relative paths start there. It then creates w.Dir,
+// and builds the concord binary unless w.Program is set.
 func (w *Workspace) Prepare(ctx context.Context) error {
 	root, err := Root()
 	if err != nil {

@@ -1,4 +1,5 @@
-// Package crashpoint interrupts an operation at each of its calls of the file system, with a crash and with an error.
+// Package crashpoint tests how an operation copes with interruptions. At each file system call that the operation makes, it injects a
+// crash in one run and an error in another.
 package crashpoint
 
 import (
@@ -87,9 +88,11 @@ func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	}
 }
 
-// EachOnce is like [Each], but for slow tests. Unless the flag -crashpoints.all is set, it injects only one fault at each file
-// system call, and rotates through the kinds of faults. It also accepts operations with background goroutines, whose calls vary:
-// up to a quarter of the faults may miss their call. It logs each of them.
+// EachOnce is like [Each], but for slow tests. It injects only one kind of fault per file system call, taking the kinds in turn, unless
+// -crashpoints.all is set.
+//
+// With background goroutines, a call may not occur in every run, so its fault may never be injected. EachOnce logs such faults, and
+// fails if they are more than a quarter of all.
 func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	each(t, minCalls, test, *all)
@@ -99,7 +102,8 @@ func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 // passes without making that call, the test is run again.
 const attemptsPerCall = 3
 
-// each returns the number of faults that it could not inject.
+// each implements [Each]. If allFaults is false, it tries only one fault per file system call. It returns the number of faults that it
+// could not inject.
 func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bool) (missed int) {
 	t.Helper()
 	calls := typicalCalls(t, test)
@@ -121,7 +125,8 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 			}
 		}
 	}
-	// The order of goroutines can change the calls, and the index in the name of a snapshot. A recorded call may not occur again.
+	// Tolerate some runs that never reach the file system call chosen for their fault. The calls were recorded in earlier runs, and
+	// goroutine scheduling can change them, for example the index in a snapshot's file name.
 	if reached < runs*3/4 {
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}
@@ -208,7 +213,7 @@ func (d *Disk) Rename(from, to string) error {
 	return d.Mem.Rename(from, to)
 }
 
-// Interrupt calls operation, and injects the fault of this run into its file system calls. It then simulates the end of the
+// Interrupt calls operation, and injects d.fault into the file system calls that operation makes. It then simulates the end of the
 // process: all open files and locks become invalid. Afterwards, the disk works normally again.
 func (d *Disk) Interrupt(operation func()) {
 	d.setInterrupting(true)

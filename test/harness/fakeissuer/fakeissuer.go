@@ -16,9 +16,9 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 )
 
-// Issuer is a fake OpenID Connect issuer on the loopback interface. Its token endpoint returns the authorization code that it
-// receives as the ID token. The path /github responds like the token endpoint of GitHub Actions. The path /auth logs in the
-// user alice without asking for credentials, and /sign signs the claims in the request.
+// Issuer is a fake OpenID Connect issuer on the loopback interface. Its token endpoint is an echo: the returned ID token equals the
+// authorization code in the request. The path /github responds like the token endpoint of GitHub Actions. /auth logs in the user alice
+// without asking for credentials. /sign signs the claims in the request.
 type Issuer struct {
 	*httptest.Server
 	// Down makes all requests fail.
@@ -30,7 +30,7 @@ type Issuer struct {
 // Claims is the payload of a JWT.
 type Claims = map[string]any
 
-// Start returns an issuer, which the caller must close.
+// Start starts a fake OpenID Connect issuer on a local HTTP server. The caller must close it.
 func Start() *Issuer {
 	i := new(Issuer)
 	i.ReplaceKey()

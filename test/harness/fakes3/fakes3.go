@@ -14,7 +14,8 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 )
 
-// The name of the only bucket, and the credentials in [CredentialsFile]. The server accepts all credentials.
+// These constants are the name of the fake S3 server's only bucket, and the credentials in [CredentialsFile]. The server accepts any
+// other credentials too.
 const (
 	Bucket    = "backups"
 	AccessKey = "test-access-key"

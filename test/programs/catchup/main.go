@@ -166,7 +166,7 @@ func waitCaughtUp(ctx context.Context, members []*cluster.Member, timeout time.D
 	})
 }
 
-// sentBytes returns the traffic towards the follower, including the headers of the packets.
+// sentBytes returns the number of bytes sent to the follower so far, including packet headers.
 func sentBytes() (sent int64, err error) {
 	statistics, err := cluster.Run("tc", "-s", "qdisc", "show", "dev", "p2")
 	if err != nil {

@@ -127,7 +127,7 @@ func (s *scenario) waitInstances(ctx context.Context, suffix string, want int) e
 	})
 }
 
-// finish stops the clients while a member is down, and checks the results.
+// finish kills one member, then tells the clients to stop, and checks their results.
 func (s *scenario) finish(ctx context.Context) error {
 	if _, err := s.waitLeader(ctx); err != nil {
 		return err

@@ -57,9 +57,9 @@ func (all events) checkCounter(final string) error {
 	return all.atLeast(counted, "saw")
 }
 
-// checkLock checks that no two clients have held the lock at once. A client prints "holds" after each successful check of its lock. An
-// old holder may print one more such line, because it can be suspended between the check and the print. A second line proves that a
-// check succeeded after the lock was lost.
+// checkLock checks that no two clients have held the lock at once. A client repeatedly verifies its lock, and then prints "holds".
+// After a new client has taken the lock, the old holder may print this once more, because it may have been suspended just before the
+// print. If it prints twice, it has verified a lost lock, which is an error.
 func (all events) checkLock() error {
 	newest, holder, late := 0, "", map[event]bool{}
 	for _, e := range all {

@@ -153,7 +153,7 @@ func (c *testCluster) selectMembers(kind string, leader *member, rng *rand.Rand)
 // duration is the longest time without an acknowledged write after the fault.
 type outages map[string][]time.Duration
 
-// summary returns a line per kind of fault, with the median, the 99th percentile and the
+// summary returns one line that says how long writes were unavailable after each kind of fault: the median, the 99th percentile and the
 // maximum.
 func (o outages) summary(electionTimeout time.Duration) string {
 	var parts []string

@@ -152,7 +152,7 @@ func (l *load) counts() (acked, unknown, interrupted int) {
 	return len(l.acks), l.unknown, l.interrupted
 }
 
-// waitForWrite waits for the acknowledgement of a write after a point in time.
+// waitForWrite waits until the most recent acknowledgement of a write is no older than the given time.
 func (l *load) waitForWrite(ctx context.Context, after time.Time) error {
 	return cluster.Retry(ctx, timeout, func(context.Context) error {
 		if err := l.failed.Load(); err != nil {

@@ -119,7 +119,8 @@ func manyFields(prefix string) string {
 	return "{" + out.String() + `"last":0}`
 }
 
-// evaluateConditions evaluates conditions on JSON values that need much memory after they are decoded.
+// evaluateConditions stores JSON values that need much memory when they are decoded. It then sends many concurrent queries whose
+// filters make the member decode these values.
 func (b *badClients) evaluateConditions(ctx context.Context) error {
 	if _, err := b.put(ctx, "objects", `{"a":[`+strings.Repeat(`{"":0},`, 140_000)+`{}]}`); err != nil {
 		return err

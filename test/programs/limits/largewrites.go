@@ -20,8 +20,8 @@ const (
 	largeWrites = 5
 )
 
-// writeLargeValues writes values of b.largeValue MiB to one key with many clients at once. All of them must
-// succeed: a member delays large requests that do not fit into its memory.
+// writeLargeValues lets many clients write values of b.largeValue MiB to one key at the same time. Every write must succeed, because a
+// member that lacks the memory for a large request delays it instead of rejecting it.
 func (b *badClients) writeLargeValues(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -60,7 +60,8 @@ func (b *badClients) openUnreadStreams(ctx context.Context) error {
 	return b.settle(ctx)
 }
 
-// openUnreadGatewayWatches opens watches of the JSON gateway with large events, and does not read them.
+// openUnreadGatewayWatches writes large values, and opens watches for them through the JSON gateway. It never reads the events of these
+// watches.
 func (b *badClients) openUnreadGatewayWatches(ctx context.Context) error {
 	rev, err := b.putEvents(ctx)
 	if err != nil {
@@ -75,7 +76,7 @@ func (b *badClients) openUnreadGatewayWatches(ctx context.Context) error {
 	return b.settle(ctx)
 }
 
-// openUnreadWatches opens gRPC watches with many events in the history, and does not read them.
+// openUnreadWatches writes large values, and opens gRPC watches that must replay these writes. It never reads the events.
 func (b *badClients) openUnreadWatches(ctx context.Context) error {
 	var first kv.Revision
 	for i := range 24 {

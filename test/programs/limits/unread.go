@@ -40,7 +40,8 @@ func (b *badClients) leaveResponsesUnread(ctx context.Context) error {
 	return nil
 }
 
-// combinedReads returns the n-th message for a gRPC stream. This single message contains many small Range requests.
+// combinedReads returns one gRPC stream message that contains many small Range requests. n is the position of the message in the
+// stream, and keeps the requests' IDs unique.
 func combinedReads(n uint64) any {
 	var batch extension.Batch
 	read, _ := proto.Marshal(&pb.RangeRequest{Key: []byte("none"), Serializable: true})

@@ -30,7 +30,8 @@ var (
 	}, "|"))
 )
 
-// displayed converts the raw output of a terminal to the lines that a manual page would show.
+// displayed converts raw terminal output to the form in which the manual prints it. It removes control sequences, replaces the home
+// directory by ~, and shortens secrets.
 func displayed(output, home string) []string {
 	output = controls.ReplaceAllString(lineEnd.ReplaceAllString(output, "\n"), "")
 	output = secret.ReplaceAllString(strings.ReplaceAll(output, home, "~"), "$1…")
@@ -41,7 +42,8 @@ func displayed(output, home string) []string {
 	return lines
 }
 
-// matches reports whether got is the output that a page shows, except for spacing and varying parts.
+// matches reports whether a command's actual output (got) equals the output in the manual (shown). It ignores spacing, and text that
+// differs between runs, such as times and IDs.
 func matches(shown, got []string) bool {
 	var pattern strings.Builder
 	for _, line := range normalized(shown) {

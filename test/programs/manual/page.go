@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// step is one command of a manual page, with its output. A step without a command contains further output of the last command that is still
-// running.
+// step is one command shown in a page of the manual, with its output. If the field "command" is empty, the step is more output from the
+// most recent command that is still running.
 type step struct {
 	line    int    // of the command, counted from 1
 	machine string // "" for the machine of the reader

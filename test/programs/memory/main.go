@@ -185,8 +185,8 @@ func (r *run) list() {
 	}
 }
 
-// replace is a test step that first fragments the member's memory. It deletes every eighth key, so that no memory page becomes
-// completely free. It then writes so much data that the learner needs a snapshot to catch up.
+// replace is a test step that logs the leader's peak memory use when writes follow deletions. It deletes every eighth key, which
+// fragments the memory without freeing a whole page. It then writes so much data that the learner needs a snapshot to catch up.
 func (r *run) replace() {
 	for first := 0; first < r.keys; first += 8000 {
 		check(r.write(kv.OpDelete, first, 1000, 8))

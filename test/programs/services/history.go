@@ -126,7 +126,7 @@ func (h *history) lags(s sample) bool {
 	})
 }
 
-// deadline returns the time after which no DNS response may contain the stopped instance.
+// deadline returns the time by which a stopped service instance must have disappeared from all DNS responses.
 func (h *history) deadline(in *instance) time.Time {
 	deadline := in.exited.Add(cleanLimit)
 	if in.crashed {
@@ -169,8 +169,8 @@ func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *r
 			if slices.Contains(s.addrs, in.addr) {
 				if s.from.After(last) {
 					last, removed = s.from, s.to
-					// Take the time of the removal from the next DNS response, which is the first without the service instance. Ignore
-					// that response if it came much later. Such a delay is caused by a fault of the member.
+					// The next DNS response is the first without the service instance, so it shows when the instance was removed from
+					// DNS. Ignore that response if it came much later, because such a delay is caused by a fault of the member.
 					if i+1 < len(samples) && samples[i+1].from.Sub(s.to) < cleanLimit {
 						removed = samples[i+1].to
 					}

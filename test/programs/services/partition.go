@@ -89,8 +89,8 @@ func (t *test) restartWithGroup(ctx context.Context) error {
 	return t.startMembers(ctx)
 }
 
-// cutOff isolates the given members with firewall rules, and waits until they have no leader. The rules block all peer connections to
-// these members. They also block the outgoing peer connections of member n1.
+// cutOff isolates the given members with firewall rules, and waits until they have no leader. It blocks the incoming peer connections
+// of all these members. Outgoing peer connections are blocked only for n1 (member 0), whatever the arguments are.
 func (t *test) cutOff(ctx context.Context, members ...int) error {
 	rules := "add table inet cut; add chain inet cut out { type filter hook output priority 0; };" +
 		"add rule inet cut out meta skgid " + firstGroup + " tcp dport " + peerPort + " drop;"

@@ -23,7 +23,8 @@ const (
 	haproxyHold = 30 * time.Second
 )
 
-// proxyFaults tests what the examples in deploy/nginx and deploy/haproxy claim about weights and failures.
+// proxyFaults tests the example configurations in deploy/nginx and deploy/haproxy. The proxies must honor the weights of service
+// instances, and handle failures as the examples describe.
 func (t *test) proxyFaults(ctx context.Context) error {
 	var in [3]*instance
 	for i := range in {
@@ -103,7 +104,8 @@ func checkShare(ctx context.Context, url, addr string, share float64) error {
 	return nil
 }
 
-// failNginxCheck makes the configuration check of nginx fail by adding an invalid file. It then calls register, and removes the file.
+// failNginxCheck tests that nginx.conf is not replaced while nginx's configuration check fails. It temporarily adds an invalid file,
+// and calls register to register a service instance at addr. That address must not appear in nginx.conf.
 func (t *test) failNginxCheck(ctx context.Context, addr string, register func() error) error {
 	const invalid = "/etc/nginx/conf.d/invalid.conf"
 	if err := errors.Join(os.WriteFile(invalid, []byte("invalid;"), 0o644), register()); err != nil {

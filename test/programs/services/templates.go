@@ -64,7 +64,8 @@ func (t *test) templates(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The background requests make it unpredictable which instance answers next, so each check reads many responses.
+	// reach waits until the proxies forward requests to the wanted instances. It reads many responses, because concurrent requests make
+	// it unpredictable which instance answers next.
 	reach := func(want ...*instance) error {
 		return awaitProxies(ctx, patience, func(url string) error { return checkProxyWith(ctx, url, addrsOf(want), 40) })
 	}

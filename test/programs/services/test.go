@@ -55,7 +55,7 @@ type test struct {
 	dir     string
 	members []*cluster.Member
 	client  *client.Client
-	// pidFiles contains the files with the process IDs of daemons, which lead their process groups.
+	// pidFiles contains the paths of the daemons' PID files. Each PID is also the ID of that daemon's process group.
 	pidFiles []string
 
 	mu        sync.Mutex // guards the following fields

@@ -20,7 +20,7 @@ type delayedLink struct {
 	running sync.WaitGroup
 }
 
-// maxQueuedFrames limits the frames in transit in each direction. The kernel drops further frames.
+// maxQueuedFrames is how many network frames the simulated slow link can hold in each direction. The kernel drops further frames.
 const maxQueuedFrames = 4096
 
 func newDelayedLink(a, b string, delay time.Duration) (_ *delayedLink, err error) {

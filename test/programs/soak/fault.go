@@ -48,7 +48,8 @@ type kind struct {
 	scope      scope
 	length     length
 	begin, end action // end is nil if nothing ends the fault
-	// mayRecover is true if the affected member can work again at any time with its old ID. The checks then do not count it as failed.
+	// mayRecover is true if a member with this fault can start to work again at any time, with its old member ID. The test therefore
+	// does not list the member as failed.
 	mayRecover bool
 }
 

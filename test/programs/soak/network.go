@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// siteDelay is the time that a packet needs to or from the distant site.
+// siteDelay is the one-way latency between the two sites of the simulated network.
 const siteDelay = 40 * time.Millisecond
 
 // network simulates two sites. The last host is the distant site and is attached to the bridge br1; all other hosts are

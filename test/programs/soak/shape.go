@@ -64,7 +64,8 @@ func isLongPause(judgement string) bool {
 	return pause > timeout/2 || onlyVoterKnows
 }
 
-// checkShape returns the first difference between a cluster status and the expected voters and learners; see voterZones.
+// checkShape returns an error unless the status s shows a healthy cluster with the expected members (memberNames), and with voters in
+// the expected zones (voterZones).
 func (c *testCluster) checkShape(s *client.ClusterStatus, anyLeader bool) error {
 	var names, votes []string
 	for _, m := range s.Members {

@@ -31,7 +31,8 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 	}
 	fmt.Printf("before the upgrade, the new program reports reversible: %v\n", before.Reversible)
 	n1, n2, n3 := t.members[0], t.members[1], t.members[2]
-	// A downgrade is possible as long as one member, here n3, still runs the released version.
+	// Upgrade n1 and n2, downgrade n1, and then upgrade n1 and n3. The downgrade is possible because one member, n3, still runs the old
+	// version.
 	for _, step := range []struct {
 		program string
 		members []*cluster.Member

@@ -206,7 +206,8 @@ func (g *Gateway) stream(ctx context.Context, m protoreflect.MethodDescriptor, r
 // requests. The body of such a stream has no size limit, but each message in it has one.
 var bidirectional = map[string]bool{"/v3/watch": true, "/v3/lease/keepalive": true}
 
-// IsStream reports whether the body of r can contain any number of messages.
+// IsStream reports whether r carries a stream of request messages instead of a single one. This applies to WebSockets and to
+// bidirectional gRPC methods.
 func IsStream(r *http.Request) bool { return bidirectional[r.URL.Path] || IsWebsocket(r) }
 
 // ServeHTTP serves one HTTP request or websocket.

@@ -70,7 +70,7 @@ func (g *Gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 	request.Header = websocketHeader(r)
 	g.websockets.Go(func() {
 		defer cancel()
-		// Join the messages without separators: one JSON value may arrive in several messages.
+		// Copy the websocket messages into the request body. Add no separators, because one JSON value may span several messages.
 		part := make([]byte, websocketChunk)
 		for {
 			n, err := ws.Read(part)
@@ -87,7 +87,8 @@ func (g *Gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 	_ = body.Close()
 }
 
-// websocketHeader returns the header for the gateway request that the websocket request r starts.
+// websocketHeader returns the headers of the HTTP request into which the websocket request r is translated. An auth token from a cookie
+// or from Sec-Websocket-Protocol becomes the Authorization header.
 func websocketHeader(r *http.Request) http.Header {
 	h := http.Header{}
 	for _, name := range []string{"Origin", "Referer", "Authorization"} {

@@ -20,7 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// maxTimeout limits the timeout of a call, so that it does not overflow.
+// maxTimeout caps the timeout that a client requests for a call. A huge value would overflow a time.Duration.
 const maxTimeout = 365 * 24 * time.Hour
 
 // combinedStream serves one stream of the gRPC method Combined, on which a client sends several calls in one message. It queues the

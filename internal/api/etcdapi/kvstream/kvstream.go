@@ -24,7 +24,7 @@ import (
 // several streams open. With a lower limit, other calls might have to wait for a free stream.
 const MinStreams = 256
 
-// Limits applies the limits of the server to the streams.
+// Limits lets the server enforce its resource limits, such as the memory per connection, on the gRPC streams of this package.
 type Limits interface {
 	// ServeCalls applies the server's limits to a new stream, and sends the stream's header. It then calls serve(requests, responses);
 	// both arguments wrap the stream. responses.Context() is canceled if the client stops reading.

@@ -11,8 +11,8 @@ import (
 // firstConcordField is the lowest protobuf field number that Concord adds to etcd's messages; see api/concord.proto.
 const firstConcordField = 1000
 
-// decodePlainPut decodes a request that consists of a key, a value and Concord's fields, in a third of the time that
-// the protobuf library needs. It returns false for other requests. r does not share the memory of b.
+// decodePlainPut is a fast path for decoding a PutRequest, three times as fast as the protobuf library. It handles only requests with a
+// key, a value and optionally Concord's extension fields, and returns false for others. r does not share the memory of b.
 func decodePlainPut(b []byte, r *pb.PutRequest) bool {
 	var key, value, other extension.Field
 	rest := value.Consume(key.Consume(b))

@@ -1,5 +1,4 @@
-// Package adminapi implements the routes of Concord's HTTP API that manage a cluster and
-// its access tokens. Package wire declares them.
+// Package adminapi implements the HTTP routes that manage a cluster and its access tokens. The routes are declared in package wire.
 package adminapi
 
 import (

@@ -143,7 +143,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 			"write user:"+name+" or token:"+name)
 	case isToken && errors.Is(err, kv.ErrTokenNotFound):
 		if id, bad := parseID(name); bad == nil {
-			// Accept an ID that was not found, because the token may be revoked, not created yet, or hidden from the caller.
+			// Accept a well-formed token ID even though the lookup has failed. The ID may belong to a token that is revoked, not
+			// created yet, or hidden from the caller.
 			q.Token = id
 			return nil
 		}

@@ -28,8 +28,8 @@ type Config struct {
 	// Exchange logs in a workload that presents a JWT. If the last argument is a valid login token of the same identity, that login is
 	// extended instead. Exchange fails if authentication is disabled. See [oidc.Service.Exchange].
 	Exchange func(ctx context.Context, jwt, token string) (oidc.Login, error)
-	// Admit rejects a login after too many failed logins from the client's address. The caller passes the result of the
-	// login to done.
+	// Admit returns an error if too many logins from the client's address have failed. Otherwise, attempt the login, and then call done
+	// to report whether the credentials were right.
 	Admit func(*httpapi.Request) (done func(right bool), err error)
 }
 

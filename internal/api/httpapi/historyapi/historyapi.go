@@ -169,7 +169,7 @@ func (a *api) change(r *httpapi.Request, body *wire.HistoryChange) (wire.History
 	return a.status(r, nil)
 }
 
-// params reads the query parameters of these routes. Err returns the first problem.
+// params parses the query parameters of a request to the history API. Its method Err returns the first parsing error.
 type params struct {
 	*httpapi.Params
 	err error

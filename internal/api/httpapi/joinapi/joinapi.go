@@ -75,8 +75,8 @@ func (c *Config) keysError(err error) error {
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member cannot read its keys; nothing was done"), "read the log of the member")
 }
 
-// join sends the cluster's secrets to a machine that has a join token. A join token can be used only a limited number of times. join
-// makes all checks before it counts the request as a use, so that the user can correct a mistake and try again.
+// join sends the cluster's secrets to a machine that has a join token. A token has a limited number of uses. A request consumes one
+// only after it has passed all checks, so that the user can correct a mistake and try again.
 func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.JoinResponse, err error) {
 	ctx := kv.WithoutCaller(r.Context())
 	token, rootToken, err := c.checkRequest(body)
@@ -249,8 +249,8 @@ func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
-	// Name the cluster itself as the creator of the root token in the audit log. The previous audit record already names the join token
-	// that the machine has used.
+	// Let the audit log show the cluster itself as the creator of this root token. The preceding audit record already shows which join
+	// token the machine has used.
 	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
 	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)

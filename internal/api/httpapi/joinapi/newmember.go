@@ -33,7 +33,8 @@ func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Mem
 	}
 	for _, m := range members {
 		at := slices.IndexFunc(r.PeerAddrs, func(addr string) bool { return slices.Contains(m.PeerAddrs, addr) })
-		// The new member may reuse the address of a learner, because the cluster removes a learner that stays unreachable.
+		// Reject an address that belongs to a voter with another name. A learner's address may be reused, because the cluster removes a
+		// learner that stays unreachable.
 		if at >= 0 && m.Name != r.Name && m.Name != "" && !m.Learner {
 			return kv.WithNextStep(kv.Errorf(kv.Exists, "the member %s already has the peer address %s", m.Name, r.PeerAddrs[at]),
 				"to replace that member, add --name "+m.Name+", or remove it first; otherwise "+otherAddr)
@@ -84,8 +85,8 @@ func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest, unused []
 	tokens := c.Capabilities.AccessTokens
 	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}
 	own.ID = sha256.Sum256([]byte(own.Name + "\n" + strings.Join(r.PeerAddrs, ",")))
-	// Nobody must be able to log in with this token. A token's ID is the hash of its secret, so anyone who guesses the text hashed
-	// above would have the secret. After one bit of the ID is flipped, no known secret matches.
+	// Flip one bit of the ID, so that nobody can log in with this token. A token's ID is the hash of its secret. Without the flip, the
+	// guessable text hashed above would be a valid secret.
 	own.ID[0] ^= 1
 	err = c.asInvitation(ctx, unused, func(ctx context.Context, _ kv.TokenID) error {
 		_, _, err := tokens.CreateToken(ctx, own)

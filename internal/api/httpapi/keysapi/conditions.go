@@ -21,7 +21,8 @@ type conditions struct{ ifMatch, ifNoneMatch etags }
 type etags struct {
 	set bool // the request has this header
 	any bool // *
-	// revisions contains the ETags that are revisions. Other ETags match no key.
+	// revisions contains the ETags of the header, parsed as revision numbers. ETags in any other format are omitted, because they
+	// cannot match a key.
 	revisions []kv.Revision
 }
 
@@ -175,8 +176,9 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// Make a failed comparison return an error, so that the transaction can be retried with the same request ID. The store
-			// caches normal results by request ID, but not errors. A put with a nonexistent lease causes the error.
+			// After a failed comparison, the transaction is retried with the same request ID. The store would answer that retry with
+			// its cached first result, but it does not cache errors. So make the failure branch cause an error, by a put with a
+			// nonexistent lease.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)
@@ -199,8 +201,8 @@ func (c *conditions) update(
 // the lease.
 func missingLease() kv.LeaseID { return kv.LeaseID(rand.Int64() | 1) }
 
-// storedResult checks whether a refused request is only a retry. If an earlier request with the same request ID has executed op,
-// storedResult returns the saved result. Otherwise it returns the error that it was given.
+// storedResult handles a request whose precondition has failed. The request may be a retry of one that has already executed op, with
+// the same request ID. If so, storedResult returns the saved result of that execution. Otherwise it returns refusal.
 func storedResult(r *httpapi.Request, op *kv.Op, refusal error) (kv.TxnResult, error) {
 	if r.Seed() == nil || kv.CodeOf(refusal) != kv.FailedPrecondition {
 		return kv.TxnResult{}, refusal
@@ -230,8 +232,8 @@ func firstKey(res *kv.RangeResult) *kv.KeyValue {
 	return &res.KVs[0]
 }
 
-// conditionFailed returns the error for a condition that is not true for the current state of a key. It
-// also sets the current ETag.
+// conditionFailed returns the error for a failed HTTP precondition, such as If-Match. k is the key's current state, or nil if the key
+// does not exist. For an existing key, it also sets the response header ETag.
 func conditionFailed(w http.ResponseWriter, key []byte, k *kv.KeyValue) error {
 	if k == nil {
 		return kv.WithNextStep(fmt.Errorf("%w, because the key %s does not exist; nothing was done", wire.ErrConditionFailed, shown(key)),

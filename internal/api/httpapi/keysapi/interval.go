@@ -29,7 +29,8 @@ type combiner struct {
 	omitted  int64
 }
 
-// newCombiner returns a combiner for the query parameter "interval", or nil if the request does not have this parameter.
+// newCombiner returns a combiner, which merges a watch's changes into one event per interval. It returns nil if the request does not
+// set the query parameter "interval".
 func newCombiner(p *httpapi.Params) (*combiner, error) {
 	interval := p.Duration("interval")
 	switch {
@@ -79,7 +80,8 @@ func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) erro
 	return ws.sendCombined()
 }
 
-// sendCombined sends the recorded changes, and starts the next interval. The caller holds mu.
+// sendCombined sends the key changes that ws.combiner has collected, and starts the timer for the next collection interval. The caller
+// holds mu.
 func (ws *watch) sendCombined() error {
 	c := ws.combiner
 	c.timer, c.sent = time.AfterFunc(c.interval, ws.endInterval), c.revision

@@ -91,8 +91,8 @@ func shown(key []byte) string {
 	return strconv.Quote(string(key))
 }
 
-// contentType returns the media type of a value: JSON for objects and arrays, text, or binary data. It
-// is never HTML, so that a browser does not execute scripts in a value.
+// contentType returns the media type of a value. JSON objects and arrays get the JSON type, other valid UTF-8 is text, and everything
+// else is binary. The type is never HTML, so that a browser does not execute scripts in a value.
 func contentType(value []byte) []string {
 	switch {
 	case len(value) > 0 && (value[0] == '{' || value[0] == '[') && json.Valid(value):
@@ -166,7 +166,8 @@ func parseLease(text string) (kv.LeaseID, error) {
 	return kv.LeaseID(id), nil
 }
 
-// writeRevision responds to a write of one key, with the status from RFC 9110, section 9.3.4.
+// writeRevision responds to a write of one key by sending the revision rev. The HTTP status is 201 if the key was created, and
+// otherwise 200 (RFC 9110, section 9.3.4).
 func writeRevision(w http.ResponseWriter, created bool, rev kv.Revision) {
 	status := http.StatusOK
 	if created {

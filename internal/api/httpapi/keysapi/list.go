@@ -94,7 +94,7 @@ func (l *list) keys(out *listWriter) error {
 	for {
 		most := int64(0)
 		if l.limit > 0 {
-			// Read one more key, to know whether the list continues.
+			// Read at least one key beyond the limit, to find out whether more keys follow.
 			most = min(max(l.limit-out.items, out.hidden), math.MaxInt64-1) + 1
 		}
 		res, err := l.next(most)

@@ -5,15 +5,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A list can report the sizes of values, but it has to read each value to learn its size. These constants limit the number of keys
-// and bytes that one list request reads for this purpose.
+// A request that lists keys must read their values to report the values' sizes. These constants limit how many keys and bytes one
+// request reads for this purpose.
 const (
 	maxSizedKeys  = 20_000
 	maxSizedBytes = 16 << 20
 )
 
-// sizeBudget limits how many more keys and bytes a request that lists keys may read to report the sizes of their values. With the zero
-// value, the response contains no sizes.
+// sizeBudget limits the cost of reporting value sizes in a list of keys, for which the values must be read. It holds the number of keys
+// and bytes that the request may still read. The zero sizeBudget means that no sizes are reported.
 type sizeBudget struct{ keys, bytes int64 }
 
 func (b *sizeBudget) remains() bool { return b.keys > 0 && b.bytes > 0 }

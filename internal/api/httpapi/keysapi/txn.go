@@ -240,7 +240,7 @@ func toOp(o *wire.Operation) (op kv.Op, err error) {
 	return op, setPut(&op, o)
 }
 
-// ttlText returns the field ttl, which is a JSON string or a number.
+// ttlText returns the TTL of the operation as text. The JSON request may give the TTL as a string or as a number.
 func ttlText(o *wire.Operation) (text string) {
 	if json.Unmarshal(o.TTL, &text) != nil {
 		return string(o.TTL)

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxRanges is the maximum number of keys and prefixes of one stream.
+// maxRanges is the maximum number of keys and prefixes that one HTTP request can watch.
 const maxRanges = 64
 
 // watch streams the changes of one or more key ranges to an HTTP client. Each event contains all changes of one revision, and has a
@@ -120,10 +120,10 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	return n
 }
 
-// open starts the event stream. If "resumed" is true, the stream continues after the given revision. The caller holds mu.
+// open starts the event stream. The caller holds mu.
 //
-// If "initial" is true, a new stream begins with the current keys. So does a resumed stream whose revision is compacted or in the
-// future.
+// If "resumed" is true, the stream continues after the given revision. If "initial" is true, the stream first sends the current keys.
+// If both are true, the keys are sent only if the revision is compacted or in the future.
 func (ws *watch) open(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange, initial, resumed bool, after kv.Revision) error {
 	if initial && !resumed {
 		return ws.beginWithState(w, r, ranges)

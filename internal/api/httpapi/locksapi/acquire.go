@@ -71,11 +71,11 @@ func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wir
 	return renewed(ctx, p, name, h)
 }
 
-// withSeed acquires a lock for an HTTP request that can be retried. It derives the lease ID from the request ID (seed), so all retries
-// share one lease.
+// withSeed acquires a lock for an HTTP request that can be retried. All retries share one lease, whose ID is derived from the request
+// ID (seed).
 //
-// A failed attempt cannot revoke the lease, because a retry may be using it. So withSeed creates the lease only if the lock is free, to
-// avoid unused leases.
+// The lease is created only once the lock is found free. This avoids leftover leases: a failed attempt cannot revoke the lease, because
+// a retry may be using it.
 func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
 	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
@@ -91,8 +91,8 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 // withNewLease acquires a lock with a new lease. This member renews the lease until it sends the response. If the request fails, or
 // the client disconnects before the response, the client loses its place in the queue for the lock.
 func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.Request) (wire.Lock, error) {
-	// If this member crashes while the client waits, the client's key stays in the lock's queue until the lease expires. So if the
-	// lease is long, also give the key a short TTL; see provisionalTTL.
+	// A waiting client has a key in the lock's queue. If this member crashes, that key would stay until its lease expires. So if the
+	// lease has a long TTL, give the key a short TTL of its own; see provisionalTTL.
 	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL
 	lease, err := coord.NewLease(r.Context(), s, q.ttl)
 	if err != nil {
@@ -110,8 +110,8 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			// Use the new lock's lease from now on. No other lock uses it, because package coord does not share leases if ctx carries a
-			// user's identity.
+			// Switch to the new lock's lease, which the deferred Close may revoke. No other lock uses this lease, because package coord
+			// gives each lock its own lease if ctx carries a user's identity.
 			lease = l.Lease()
 		}
 	}

@@ -148,8 +148,9 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// Add a dummy delete that never runs, so that the transaction counts as a write. The store saves the results of writes, to
-		// answer retries. Without a saved result, a retry would fail, because Revoke below has already released the lock.
+		// A retry of this request must get the first attempt's result. If the transaction ran again, it would fail, because Revoke
+		// below releases the lock. The store remembers results only for writes, so make the transaction a write by adding a delete that
+		// never runs.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)

@@ -65,8 +65,8 @@ func (s *clientStore) refresh(ctx context.Context) error {
 	return err
 }
 
-// confirm is called once the lock is acquired. The lock's key may have a provisional TTL in addition to its lease. confirm removes this
-// TTL, so that the key lasts as long as the lease.
+// confirm is called once the lock is acquired. While the client was waiting, its lock key may have had a short TTL in addition to its
+// lease. confirm removes this TTL, so that the key lasts as long as the lease.
 func (s *clientStore) confirm(ctx context.Context, l *coord.Lock) error {
 	if !s.provisional {
 		return nil

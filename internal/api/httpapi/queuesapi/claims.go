@@ -126,8 +126,8 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// ErrNoSpace does not prove that the job is unchanged, so report the outcome as unknown. If there is no space to move the job
-		// to another key, package coord tries to postpone the job instead.
+		// The job may have changed despite ErrNoSpace: if package coord has no space to move a job to another key, it tries to postpone
+		// the job. So report the outcome as unknown.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

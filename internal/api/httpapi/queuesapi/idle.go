@@ -20,8 +20,8 @@ type watchTurn struct {
 	requests int           // guarded by idleWorkers.mu
 }
 
-// waitForJob waits for a job and claims it, like [coord.Proxy.Claim]. The requests for one queue take turns, so that a new job wakes
-// only one request on this member.
+// waitForJob waits for a job and claims it, like [coord.Proxy.Claim]. On this member, only one HTTP request per queue calls Claim at a
+// time, and the others wait in line. A new job therefore wakes only one request.
 func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string, opts []coord.Option) (*coord.Job, error) {
 	end, turn := time.Now().Add(p.Wait), w.count(name, 1)
 	defer w.count(name, -1)
@@ -37,8 +37,8 @@ func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string
 	return p.Claim(ctx, name, opts...)
 }
 
-// count adds the given number to the count of HTTP requests that wait for a job in the named queue. It returns the semaphore that lets
-// only one of these requests watch the queue at a time.
+// count updates how many HTTP requests wait for a job in the named queue; change is the difference. It returns the queue's semaphore,
+// which lets only one of these requests watch the queue at a time.
 func (w *idleWorkers) count(name string, change int) *watchTurn {
 	w.mu.Lock()
 	defer w.mu.Unlock()

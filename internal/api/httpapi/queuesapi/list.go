@@ -18,8 +18,8 @@ import (
 // pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached this number of bytes.
 const pageBytes = 1 << 20
 
-// collecting wraps s to account for the memory of a request that lists queues. The wrapper reserves memory for each queue name that is
-// read, and for each key that marks a job as claimed.
+// collecting wraps s so that a request that lists queues reserves memory for the data that it accumulates. This data consists of the
+// queue names, and of the keys that mark jobs as claimed.
 func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {

@@ -52,11 +52,11 @@ type encoded struct {
 	hash uint64
 }
 
-// These constants limit a cache of encoded watch events: the number of events, and their approximate size in bytes. Each update of a
-// service has one such cache. It lets clients with the same query share an event.
+// When a service changes, clients that watch it with the same query share one encoded event. These constants limit the events that are
+// cached for one change: their number, and their approximate size in bytes.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
-// eventBytes returns the approximate size of an event with all instances of a service.
+// eventBytes estimates the size of the JSON watch event that lists all instances of the service s.
 func eventBytes(s *service.Service) (n int64) {
 	const names = 200 // approximate bytes per instance for the JSON field names, the port and the weight
 	for _, in := range slices.Concat(s.Instances, s.Crashed) {

@@ -60,8 +60,8 @@ type Plan struct {
 	// Released lists the keys that were removed from this configuration, but are still part of another configuration. They stay in the
 	// store even with [Request.Prune].
 	Released []string
-	// NoRecord is true if it is unknown which keys this configuration has created earlier. The store has a list of them, but the caller
-	// may not read it.
+	// NoRecord is true if the caller lacks the permission to read the stored list of the keys that this configuration has created
+	// earlier.
 	NoRecord bool
 	// NoOtherRecords is true if the plan deletes keys without knowing whether other configurations still use them. This happens if the
 	// caller may not read which keys those configurations own.
@@ -165,8 +165,8 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	listed := p.record.keys[key]
-	// This configuration gave up the key earlier, but now contains it again. Delete the outdated record of ownership. The code below
-	// then treats the key like any other that this configuration does not own.
+	// This configuration gave up its ownership of the key earlier, but now contains the key again. Forget that earlier release, and
+	// treat the key like any other key that this configuration does not own.
 	if listed.Released {
 		delete(p.record.keys, key)
 	}
@@ -264,9 +264,9 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
-// DependOn makes [Plan.Commit] fail with [ErrOutdated] if the keys under prefix have changed since the plan was made. A change is the
-// creation of any key, or the deletion of a key prefix+name for one of the given names. If the last argument is true, overwriting any
-// key is a change too.
+// DependOn makes [Plan.Commit] fail with [ErrOutdated] if a key under prefix was created after the plan was made. Commit also fails if
+// one of the named keys was deleted; the names are relative to prefix. If values is true, it also fails if any key under prefix was
+// overwritten.
 func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
 	all.Number = int64(p.revision) + 1
@@ -287,7 +287,7 @@ func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	}
 }
 
-// DropDependence reverses all calls of [Plan.DependOn], and reports whether there were any.
+// DropDependence removes the commit conditions that [Plan.DependOn] has added, and reports whether there were any.
 func (p *Plan) DropDependence() (had bool) {
 	had, p.related = len(p.related) > 0, nil
 	return had
@@ -388,8 +388,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// If the key is missing, an undo may have deleted it, at an unknown revision. Estimate that revision by the last change of
-		// p.record, the stored list of the keys that 'concord apply' manages.
+		// If r has rejected a revision, an undo may since have deleted this key. A deleted key has no revision, so estimate it: use the
+		// last change of p.record, the list of keys that 'concord apply' manages.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

@@ -18,8 +18,8 @@ type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
 	keys     map[string]applyrecord.Entry
-	// prefix is the key prefix of the [Request] that is being applied. This record can also list keys under other prefixes, because all
-	// requests with the same [Request.Name] share one record.
+	// prefix is the key prefix of the [Request] that is being applied. The field keys can also contain keys outside this prefix,
+	// because all requests with the same [Request.Name] share one list of owned keys.
 	prefix string
 	// moved forces this list of owned keys to be saved, even if no key is written. It is set, for example, when a key passes from one
 	// configuration to another.
@@ -42,8 +42,9 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 	return r, err
 }
 
-// hasPrefix reports whether 'concord apply' wrote the key with exactly the prefix r.prefix. For example, a key applied under "app/db/"
-// does not match "app/". If the prefix was not recorded, any key that starts with r.prefix matches.
+// hasPrefix reports whether r.prefix is exactly the prefix that 'concord apply' was given when it wrote the key. For example, if
+// "app/db/port" was applied with the prefix "app/db/", the result for "app/" is false. If no prefix was recorded for the key, it is
+// enough that the key starts with r.prefix.
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
@@ -90,8 +91,8 @@ func (r *record) op() kv.Op {
 	return applyrecord.Op([]byte(r.key), entries)
 }
 
-// describes reports whether the key k is unchanged since 'concord apply' wrote it. That is the case if one of the entries records k's
-// current create and modification revisions.
+// describes reports whether the key k is unchanged since 'concord apply' wrote it. Each entry records a key version that the command
+// has written. One of them must match k's current create and modification revisions.
 func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
 }
@@ -104,8 +105,8 @@ type otherRecords struct {
 	denied bool // the caller has no permission for all records
 }
 
-// entries finds out whether 'concord apply' also manages the given key for other configurations. It returns one entry for each such
-// configuration.
+// entries looks up a key in the lists of keys that 'concord apply' manages for other configurations. It returns the key's entry from
+// each list that contains it.
 func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.Entry, error) {
 	if o.keys != nil {
 		return o.keys[key], nil

@@ -70,8 +70,8 @@ func (p *Plan) readChanged(ctx context.Context, s kv.KV, written kv.Revision) (m
 	return current, err
 }
 
-// Revert undoes the committed plan p in one transaction. It restores the old values, and also the stored list of keys that belong to
-// the configuration. If another client has since written one of the changed keys, Revert changes nothing.
+// Revert undoes the plan p, which was committed at the revision "written". One transaction restores the old values, and the stored list
+// of the keys that the configuration owns. If another client has since written one of the changed keys, Revert changes nothing.
 func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Revision, error) {
 	current, err := p.readChanged(ctx, s, written)
 	record := p.record

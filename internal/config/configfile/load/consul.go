@@ -18,7 +18,7 @@ import (
 type exportEntry struct {
 	Key   *string `json:"key"`
 	Flags *uint64 `json:"flags"`
-	// Value is in base64. It is null or empty for a folder.
+	// Value is the key's value in base64. It is null or empty for a Consul folder, which is a key that ends with "/".
 	Value     *string `json:"value"`
 	Namespace string  `json:"namespace"`
 	Partition string  `json:"partition"`

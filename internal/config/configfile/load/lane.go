@@ -183,7 +183,8 @@ func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 	}
 }
 
-// repeatable reports whether a retry after err can succeed without writing keys twice.
+// repeatable reports whether a write that has failed with err may be retried. The error must be temporary. If the write may have
+// succeeded, a retry also needs a request ID, so that no key is written twice.
 func (l *lane) repeatable(err error) bool {
 	return retry.Temporary(err) && (l.loader.request.ID != "" || !outcomeUnknown(err))
 }
@@ -193,7 +194,8 @@ func outcomeUnknown(err error) bool {
 	return errors.Is(err, kv.ErrUnavailable) || kv.CodeOf(err) == kv.Canceled
 }
 
-// lineError adds the number of the input line that caused the transaction error err, if known.
+// lineError adds a line number to err, the error of a transaction. The number points to the input line that probably caused the error.
+// If that line is unknown, err is returned unchanged.
 func (l *lane) lineError(err error) error {
 	var size func(op *kv.Op) int
 	switch {

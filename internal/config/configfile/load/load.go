@@ -22,7 +22,7 @@ import (
 type Request struct {
 	// Prefix is added to all keys.
 	Prefix string
-	// IgnoreLeases writes keys with a lease as permanent keys.
+	// If IgnoreLeases is true, keys that have a lease in the input are imported as permanent keys, without the lease.
 	IgnoreLeases bool
 	// Skip, if not nil, selects puts that are omitted.
 	Skip func(context.Context, *kv.Op) bool

@@ -29,7 +29,7 @@ type Cluster interface {
 // Config configures an Autopilot. Cluster is required.
 type Config struct {
 	Cluster Cluster
-	// Interval is the time between two decisions; 0 means 1s.
+	// Interval is how often the autopilot decides whether to change the membership; 0 means 1s.
 	Interval time.Duration
 	// Logger receives a line for each successful and each failed membership change. It may be nil.
 	Logger *slog.Logger
@@ -44,7 +44,7 @@ const (
 
 // Report describes the last decision of an Autopilot. Members exchange it as JSON.
 type Report struct {
-	// Term is the term of the last decision. It is 0 if this member is not the leader.
+	// Term is the Raft term in which the autopilot made its last decision. It is 0 if this member is not the leader.
 	Term kv.Term `json:"Term"`
 	// Explanation is the same as in [Decision].
 	Explanation []string `json:"Judgement"`

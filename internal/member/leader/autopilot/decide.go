@@ -137,8 +137,8 @@ func newCluster(v *View) *cluster {
 		if c.oldIdentity(m) != nil { // only restoreVote promotes this learner
 			continue
 		}
-		// Avoid two voters with the same name. This learner may be an existing voter's machine, which has lost its data and returned
-		// with a new address.
+		// Avoid two voters with the same name. A learner can have a voter's name if that voter's machine has lost its data and rejoined
+		// from a new address.
 		sameName := func(o *Member) bool { return o.Name != "" && o.Name == m.Name }
 		silent := slices.IndexFunc(c.voters, func(o *Member) bool { return sameName(o) && !v.inContact(o) })
 		switch {
@@ -168,8 +168,8 @@ func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
 
-// works reports whether the member is in contact with the leader and has no known [replica.Fault]. This is stricter than the failure
-// detector of package replica, which supplies the fault: the detector allows two election timeouts of silence, and works allows one.
+// works reports whether the member has no known [replica.Fault], and was in contact with the leader within one election timeout. This
+// is stricter than the failure detector of package replica, which allows two election timeouts.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
 // downFor returns for how long the member has been down; this time is compared with DeadAfter. A voter is down while it is silent or has
@@ -209,8 +209,8 @@ func shareAddr(a, b *Member) bool {
 	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
 }
 
-// isRejoining reports whether the voter has lost its data and rejoined as a learner with a new ID. That learner must be in contact with
-// the leader, and be allowed to become a voter.
+// isRejoining reports whether the voter has lost its data and rejoined as a learner with a new ID. The result is true only if that
+// learner is in contact with the leader, and is allowed to become a voter.
 func (c *cluster) isRejoining(voter *Member) bool {
 	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.isCandidate(m) && c.oldIdentity(m) == voter })
 }
@@ -465,8 +465,8 @@ func labels(members []*Member, singular, plural string) string {
 	return strings.Join(all[:len(all)-1], ", ") + " and " + all[len(all)-1] + " " + plural
 }
 
-// formatSilence returns a text such as "a and b have not responded for 5s". The text should show the shortest duration, and takes it
-// from the last member. The caller must therefore sort the members by SilentFor, longest first.
+// formatSilence returns a text such as "a and b have not responded for 5s". The duration is that of the last member. Sort the members
+// by SilentFor, longest first, so that the text is true for all of them.
 func formatSilence(members []*Member) string {
 	if m := members[len(members)-1]; m.Fault != replica.NoFault && m.Fault != replica.FaultSilent {
 		return fmt.Sprintf("%s not worked for %s (%s %v)",

@@ -29,8 +29,8 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// The voter m must keep running while a suitable learner could take over its vote. If the quorum is at risk, also wait for a
-	// learner with a high latency. Its first latency measurements may have been too high.
+	// The voter m must keep running while a suitable learner could take over its vote. If the quorum is at risk, even a learner that
+	// seems too slow is worth waiting for, because the first measurements may overestimate its latency.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
@@ -46,7 +46,7 @@ func (v *View) HasMajority() bool {
 	return remaining >= quorum(len(voters))
 }
 
-// heirs returns the learners that, once they have caught up, can replace the given voter, which wants to stop or leave.
+// heirs returns the learners that could replace a voter that wants to stop or leave. These learners may still have to catch up first.
 func (c *cluster) heirs(voter *Member) []*Member {
 	if !departs(voter) {
 		return nil
@@ -60,8 +60,8 @@ func (c *cluster) heirs(voter *Member) []*Member {
 // mayPromoteBeforeLeave reports whether to promote a learner now, to replace a voter that is leaving. This is needed only below feature
 // level 3, where voters cannot be demoted.
 //
-// For example, the promotion turns 3 voters into 4, and then the old voter removes itself. So if the number of voters is even, the
-// promotion has already happened.
+// A replacement goes from 3 voters to 4, for example, and back to 3 when the old voter removes itself. So an even number of voters
+// means that a learner was already promoted.
 func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
 	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
 	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1

@@ -34,8 +34,8 @@ func oneIf(b bool) int {
 	return 0
 }
 
-// lowest returns the first member with the lowest key, or nil if there are no members. A key is a list of criteria, and a later
-// criterion counts only if the earlier ones are equal.
+// lowest returns the member with the lowest sort key, or nil if members is empty. Sort keys are compared lexicographically. In a tie,
+// the first member wins.
 func lowest(members []*Member, key func(*Member) []int) *Member {
 	if len(members) == 0 {
 		return nil
@@ -99,8 +99,8 @@ func (c *cluster) moveVote(d *Decision) *Action {
 	return nil
 }
 
-// betterVoter returns a voter (from), the learner that should replace it (to), and the reason. The result to is nil if no
-// replacement would improve the placement.
+// betterVoter looks for a voter that a learner should replace, for example to spread the voters over the zones. It returns the voter,
+// the learner and the reason. The learner is nil if no replacement would help.
 func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string) {
 	from = c.leastUseful(c.voters, func(m *Member) bool { return m.NeverVote })
 	if from != nil {

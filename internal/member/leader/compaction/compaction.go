@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Leader gives a Scheduler access to the replica. Its methods are safe for concurrent use.
+// Leader lets a Scheduler check whether this member is the Raft leader, read the cluster time, and propose commands. Its methods are
+// safe for concurrent use.
 type Leader interface {
 	// Leading returns the term of this leader, and the time since it applied the first entry of the
 	// term. The boolean result is false if this member is not the leader.
@@ -25,7 +26,8 @@ type Leader interface {
 	ProposeAsLeader(ctx context.Context, term kv.Term, command []byte) (any, error)
 }
 
-// History gives a Scheduler access to the state machine. Its methods are safe for concurrent use.
+// History tells a Scheduler which old revisions the store holds, and how much of them to retain. Its methods are safe for concurrent
+// use.
 type History interface {
 	// Retention returns the maximum age and size of the history.
 	Retention() (age time.Duration, bytes int64)

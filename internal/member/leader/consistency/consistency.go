@@ -29,7 +29,7 @@ type Cluster interface {
 	IsLeader() bool
 	// Members returns all members, including this one.
 	Members() []kv.Member
-	// Hashes requests the hashes at the given indexes from the member m. It is called concurrently.
+	// Hashes asks the member m for the hash of its state at each of the given log indexes. Hashes is called concurrently.
 	Hashes(ctx context.Context, m kv.Member, at []kv.Index) (Hashes, error)
 	// LastApplied returns the index of the last log entry that this member has applied.
 	LastApplied() kv.Index
@@ -65,7 +65,8 @@ func MismatchAlarm(id kv.MemberID) kv.Alarm { return kv.Alarm{Member: id, Type: 
 // MaxIndexes is the maximum number of log indexes in one request for hashes.
 const MaxIndexes = 2
 
-// HashInterval selects the state hashes that a member keeps for a longer time: those whose log index is a multiple of HashInterval.
+// HashInterval is a distance in log entries. If a log index is a multiple of HashInterval, members keep the state hash for this index
+// longer than other hashes.
 const HashInterval = 256
 
 // Config configures a Checker. Cluster is required.
@@ -91,7 +92,8 @@ var errNoHashes = errors.New("no majority of the voters has reported its hash fo
 // Checker compares the replicated state of all members while this member is the leader.
 type Checker struct {
 	cfg Config
-	// disputedAt is the first log index at which no majority of the voters had the same state hash, or 0. Only Run changes it.
+	// disputedAt is the first log index at which the voters' state hashes differed so much that no hash had a majority. It is 0 if
+	// there is no such index. Only Run changes it.
 	disputedAt atomic.Uint64
 
 	// Owned by Run.
@@ -134,10 +136,10 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// follow runs periodically on a follower. It resets the comparison of state hashes, which only a leader makes.
+// follow runs periodically on a follower. It discards the state of the hash comparison, which only a leader makes.
 //
-// If this member, as the leader, found no majority for any hash, its data may be wrong. It remembers this in c.disputedAt until an
-// alarm records the mismatch. Otherwise, it could spread the wrong data after being elected again.
+// The exception is c.disputedAt, which says that the hashes had no majority while this member was the leader. It stays set until an
+// alarm records the mismatch. Otherwise, this member could spread wrong data after being elected again.
 func (c *Checker) follow() {
 	c.indexes = nil
 	c.noMajority = 0
@@ -194,8 +196,8 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	if len(ahead) == 0 {
 		return
 	}
-	// Some members have applied more entries than this leader. That alone is no error: followers can apply faster, and a new leader may
-	// exist. So compare them with a commit index that a majority confirms.
+	// Some members have applied more entries than this leader. This can be normal: followers can apply faster, and a new leader may
+	// exist. So check whether their applied indexes also exceed the commit index that a majority confirms.
 	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
@@ -235,11 +237,11 @@ func (c *Checker) trackAlarms() {
 // a later one.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
-// trackDispute records in c.disputedAt whether the voters lack a majority with the same state hash. During such a dispute, the leader
-// sends no snapshots.
+// trackDispute updates c.disputedAt. A dispute means that no state hash is shared by a majority of the voters. The leader sends no
+// snapshots during a dispute.
 //
-// Call it only for a recent log index. Few members still have hashes for an old index, which would look like a dispute. A slow member
-// would then not get the snapshot that it needs.
+// Call it only for a recent log index. For an old index, few members still have a hash. That would look like a dispute, and block the
+// snapshot that a slow member needs.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -296,7 +298,8 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 	if len(result.Groups) > 1 {
 		c.logDifference(index, &result)
 	}
-	// Notify the members before the alarms are raised, because the cluster may be unable to commit an alarm.
+	// Tell each member whose data differs to stop serving clients. Do this before raising the alarms, because the cluster may be unable
+	// to commit an alarm.
 	for _, m := range members {
 		if slices.Contains(result.Differing, m.ID) {
 			c.quarantine(ctx, m, index)
@@ -324,15 +327,15 @@ func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
 	c.cfg.Cluster.Quarantine(ctx, m, index)
 }
 
-// raiseAlarm raises an alarm about differing state hashes, even if the alarm is already active. Afterwards, only a match of newer
-// hashes can clear the alarm; see trackAlarms.
+// raiseAlarm raises an alarm about differing state hashes. The call matters even if the alarm is already active: from now on, the
+// members must agree on a newer hash before the alarm is cleared; see trackAlarms.
 func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
 	delete(c.clearFrom, a)
 	c.setAlarm(ctx, a, true)
 }
 
-// clearAlarm clears a data mismatch alarm after the members' state hashes were equal at the given log index. It does nothing if the
-// index is below c.clearFrom[a]. Such old hashes may date from before the mismatch.
+// clearAlarm clears the data mismatch alarm a. The argument "matched" is a log index at which the members had equal state hashes. The
+// alarm stays if matched < c.clearFrom[a], because the data may have diverged after that index.
 func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
 	from, known := c.clearFrom[a]
 	if known && matched >= from {

@@ -42,8 +42,8 @@ type Deadlines interface {
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
 	// TimeCommand returns a command that only writes the cluster time to the log. The command is valid only in the given term.
 	//
-	// The result is nil if the last applied entry already has the given time or a later one. It is also nil if no expiry of a lease,
-	// key or token needs a newer time.
+	// It returns nil if the command is unnecessary. This is so if the time of the last applied entry is >= since, or if no lease, key
+	// or token needs the time in order to expire.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -54,8 +54,8 @@ type Config struct {
 	// InitialDelay is how long a new leader waits before it expires leases and keys, so that
 	// clients can renew their leases. It equals the election timeout; 0 means 1s.
 	InitialDelay time.Duration
-	// Interval is the maximum time between two calls of Step. It is also the maximum delay of an
-	// expiry while there is a leader. 0 means 100ms.
+	// Interval is the maximum time between two checks for expired leases and keys ([Scheduler.Step]). While there is a leader, they
+	// therefore expire at most this much too late. 0 means 100ms.
 	Interval time.Duration
 	// TimeInterval is the maximum time between two log entries that record the cluster time; 0 means
 	// 1s.
@@ -68,7 +68,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// MaxBatch is the maximum number of leases, and of keys, that one command expires.
+// MaxBatch limits the size of one expiry command: it covers at most this many leases, and at most this many keys.
 const MaxBatch = 1000
 
 // minPause is the minimum time between two commands that expire leases and keys. It does not apply after a command that has reached its
@@ -158,8 +158,9 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits for the given duration. A newly applied log entry can create an earlier deadline. So if the duration exceeds
-// Config.Interval and an entry is applied, sleep returns one Config.Interval after that entry.
+// sleep waits until the next expiry check, normally for the duration wait. A log entry that is applied in the meantime can make
+// something expire sooner. In that case, the remaining time is set to Config.Interval. Waits of at most Config.Interval are never
+// changed.
 func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-chan struct{}) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

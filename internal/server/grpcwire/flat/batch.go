@@ -10,7 +10,7 @@ import (
 const (
 	// prefixBytes is the size of the compression flag and the length that precede each gRPC message.
 	prefixBytes = 5
-	// fullBytes is the size at which a batch is full. It is also gRPC's size of an HTTP/2 frame.
+	// fullBytes is the size at which a [Batch] of responses is full. It equals the HTTP/2 frame size that gRPC uses.
 	fullBytes = 16 << 10
 )
 

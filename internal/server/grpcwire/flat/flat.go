@@ -41,7 +41,8 @@ func (f *Response) Size() int {
 	return 1 + protowire.SizeBytes(headerSize(f.Header)) + numberSize(f.ID) + numberSize(f.TTL) + numberSize(f.Fragment) + len(f.Encoded)
 }
 
-// headBytes is a buffer size that is usually sufficient for all fields except Response.Encoded.
+// headBytes is the initial size of the buffer into which Marshal encodes the header and the numeric fields of a Response. They usually
+// fit.
 const headBytes = 80
 
 // Marshal encodes f. It does not copy the bytes in f.Encoded, because many responses share them.

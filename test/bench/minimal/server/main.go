@@ -59,8 +59,8 @@ func must(err error) {
 	}
 }
 
-// codec is a gRPC codec that avoids copying keys and events. The server encodes them in advance, and attaches the bytes to the response
-// as unknown protobuf fields.
+// codec is a gRPC codec that sends already encoded keys and events without copying them. The server passes these bytes to the codec by
+// storing them as the unknown protobuf fields of the response.
 type codec struct{ encoding.CodecV2 }
 
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
