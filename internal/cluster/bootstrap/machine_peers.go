@@ -115,6 +115,8 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 	case s.Record.ID == m.rec.ID:
 		return fmt.Errorf("the process at this address has the same ID as this member: " +
 			"the address belongs to this member itself, or one data directory is a copy of the other")
+	case m.settings.WasMember && s.Record.Phase == Formed:
+		return nil // the cluster itself decides whether it admits a second member with the same name
 	case s.Name == m.settings.Name:
 		if in.IsResponse || !overlap(s.PeerAddrs, m.settings.ownAddrs()) { // otherwise the query may be from before this restart
 			m.conflictAt = m.now
