@@ -317,11 +317,16 @@ func (n *Node) saveMismatch() error {
 	undecided := reason != "" && !n.cfg.KeepData
 	hasConflict := reject || undecided
 	recordsConflict := hasConflict && !n.cfg.Rejoin
+	lostIndex := n.replica.Status().LostIndex
 	mismatch := recordsConflict || n.differs()
-	if n.savedMemberFile().DataMismatch == mismatch {
+	saved := n.savedMemberFile()
+	if saved.DataMismatch == mismatch && saved.LostIndex == lostIndex {
 		return nil
 	}
-	return n.updateMemberFile(func(f *memberfile.File) { f.DataMismatch = mismatch })
+	return n.updateMemberFile(func(f *memberfile.File) {
+		f.DataMismatch = mismatch
+		f.LostIndex = lostIndex
+	})
 }
 
 // searchConflict returns an error if this member is the only voter and finds another cluster with the same name

@@ -75,7 +75,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(),
 			ReadLease: id.ReadLease, UncheckedRemovals: n.cfg.OperatorManaged,
 		},
-		Now: n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log,
+		Now: n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log, LostIndex: id.LostIndex,
 		Observer: n.events.WrapObserver(n.replicaObserver()), EntryTimes: n.events.Times,
 	}
 	if n.transport != nil {

@@ -465,6 +465,9 @@ func TestMemberWithLostWritesStaysSilent(t *testing.T) {
 	c.close(1)
 	c.close(0)
 	c.start(0)
+	if c.nodes[0].replica.Status().LostIndex == 0 {
+		t.Error("after a restart, the member would let a snapshot replace the lost writes")
+	}
 	checkAlways(t, c.nodes[0], func() error {
 		if _, err := c.nodes[0].Get(t.Context(), "lost", kv.Eventual); kv.CodeOf(err) != kv.Unavailable {
 			return fmt.Errorf("after a restart, a read returns %v, want a refusal", err)

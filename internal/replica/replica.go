@@ -21,6 +21,8 @@ type Config struct {
 	ID uint64
 	// Cluster is the cluster ID. Snapshots contain it.
 	Cluster uint64
+	// LostIndex is the value that [State.LostIndex] had before a restart.
+	LostIndex uint64
 	// Machine is the state machine. The replica restores it from a snapshot.
 	Machine Machine
 	// StateBytes returns the memory in bytes that the state machine uses, so that a member can refuse a snapshot that does not fit. It
@@ -156,7 +158,9 @@ func New(cfg Config) (*Replica, error) {
 	r.proposals = newProposals(opt, cfg.Now, r.inbox.wakeUp)
 	r.running.ctx, r.running.cancel = context.WithCancelCause(context.Background())
 	r.progress.applied.Store(snapshot.Index)
+	core.state.LostIndex = cfg.LostIndex
 	r.state.Store(new(core.state))
+	r.logProblems(&State{}, &State{LostIndex: cfg.LostIndex})
 	r.changed.Store(new(make(chan struct{})))
 	return r, nil
 }

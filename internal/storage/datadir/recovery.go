@@ -117,5 +117,6 @@ func clearOldClusterFlags(fsys vfs.FS, dir string) error {
 	f.RejoinAt = nil
 	f.LogLost = false
 	f.DataMismatch = false
+	f.LostIndex = 0
 	return memberfile.Save(fsys, dir, f)
 }

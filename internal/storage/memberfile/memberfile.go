@@ -53,6 +53,9 @@ type File struct {
 	// state of another cluster with the same name. The member then discards the data in this
 	// directory when it rejoins.
 	DataMismatch bool `json:"divergent,omitempty"`
+	// LostIndex is the index of an entry that this member has committed, but that a later leader lacked. Normally it is 0. Otherwise,
+	// this directory may have the only copy of acknowledged writes, so no snapshot from a leader may replace its data.
+	LostIndex uint64 `json:"lost_index,omitempty"`
 	// LogLost is set if a message from a leader has proved that the member's log lacks entries that the member had acknowledged. The
 	// flag stays set until the data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
