@@ -37,8 +37,8 @@ func IncreaseTimerSlack() {
 // inherit the setting. With cgo, there is no other way to set it for the threads that Go starts before main. The function returns only
 // after a failure.
 func executeAgainWithSlack() {
-	program, err := programPath()
-	if err != nil {
+	program, err := exec.LookPath(os.Args[0]) // with this path, the process keeps its name
+	if err != nil || !isRunningProgram(program) {
 		return
 	}
 	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(memberSlack), 0, 0, 0)
@@ -57,16 +57,13 @@ func threadSlack() time.Duration {
 	return time.Duration(slack)
 }
 
-// programPath returns a path of the running program. It prefers the path by which the program was called, such as a link with
-// the name etcd, so that the process keeps its name.
-func programPath() (string, error) {
+// isRunningProgram reports whether the kernel has started this process from the file at path. The first argument of a process can
+// name any other file, and the kernel may have started a dynamic loader instead.
+func isRunningProgram(path string) bool {
 	running, err := os.Stat("/proc/self/exe")
 	if err != nil {
-		return "", err
+		return false
 	}
-	called, _ := exec.LookPath(os.Args[0]) // after an error, the next check fails
-	if info, err := os.Stat(called); err == nil && os.SameFile(info, running) {
-		return called, nil
-	}
-	return os.Executable()
+	named, err := os.Stat(path)
+	return err == nil && os.SameFile(named, running)
 }

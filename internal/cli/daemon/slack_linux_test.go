@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"debug/elf"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,6 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 )
+
+const inChild = "CONCORD_TEST_SLACK"
 
 // printSlackOfOlderThread prints the slack of a thread that, like the monitor thread of Go, has started before IncreaseTimerSlack.
 func printSlackOfOlderThread() {
@@ -30,7 +33,6 @@ func printSlackOfOlderThread() {
 
 // CI runs this test without cgo, and with cgo and the race detector.
 func TestTimerSlackOfAllThreads(t *testing.T) {
-	const inChild = "CONCORD_TEST_SLACK"
 	if os.Getenv(inChild) != "" {
 		printSlackOfOlderThread()
 		return
@@ -42,7 +44,6 @@ func TestTimerSlackOfAllThreads(t *testing.T) {
 			t.Fatal(err)
 		}
 		cmd := exec.Command(os.Args[0], "-test.run=^TestTimerSlackOfAllThreads$", "an argument")
-		cmd.Args[0] = "sh" // another program, which the child must not execute
 		cmd.Env = append(os.Environ(), inChild+"=1")
 		out, err := cmd.CombinedOutput()
 		if err != nil {
@@ -50,6 +51,30 @@ func TestTimerSlackOfAllThreads(t *testing.T) {
 		}
 		if line := fmt.Sprintln("result", cmd.Process.Pid, cmd.Args, want); !strings.Contains(string(out), line) {
 			t.Errorf("inherited slack %v: got %q, want %q", given, out, line)
+		}
+	}
+}
+
+// Neither the first argument nor /proc/self/exe always names the program.
+func TestTimerSlackExecutesNoOtherProgram(t *testing.T) {
+	const child = "-test.run=^TestTimerSlackOfAllThreads$"
+	commands := []*exec.Cmd{{Path: os.Args[0], Args: []string{"sh", child}}}
+	program, err := elf.Open(os.Args[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer program.Close()
+	if section := program.Section(".interp"); section != nil {
+		loader, err := section.Data()
+		if err != nil {
+			t.Fatal(err)
+		}
+		commands = append(commands, exec.Command(unix.ByteSliceToString(loader), os.Args[0], child))
+	}
+	for _, cmd := range commands {
+		cmd.Env = append(os.Environ(), inChild+"=1")
+		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "result") {
+			t.Errorf("%q: got error %v and output %q, want the result of the child", cmd.Args, err, out)
 		}
 	}
 }

@@ -67,7 +67,8 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 			"  sudo concord init --start --cluster prod --restore s3://backups/prod --at 14:05 --identity backup.key\n" +
 			"  concord init --host n1.example.com --host n2.example.com --host n3.example.com\n" +
 			"  concord init /etc/concord --bootstrap-expect 1",
-		Annotations: cmdutil.Properties(cmdutil.MayRunMember, cmdutil.SingleValue("cluster-id", "data-dir", "restore", "s3-ca", "s3-credentials")),
+		Annotations: cmdutil.Properties(cmdutil.MayRunMember,
+			cmdutil.SingleValue("cluster-id", "data-dir", "restore", "s3-ca", "s3-credentials")),
 	}
 	f := cmd.Flags()
 	f.StringSliceVar(&opts.hosts, "host", nil, "host name or IP address at which clients connect to a member; "+
