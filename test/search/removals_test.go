@@ -45,7 +45,7 @@ var removals = []removal{
 	{"forgotten-loss", "again, although it has noticed", []edit{
 		{"internal/storage/start/start.go", "case file.LogLost:", "case file.LogLost && !(REMOVED && f.Answer == MayBeNeeded):"},
 	}},
-	{"empty-log", "again, although its log was deleted", []edit{
+	{"empty-log", "again, although its log was deleted|but its log ends at entry 0", []edit{
 		{"internal/storage/start/start.go", "file.ClusterID != 0 && !f.HasLog", "!REMOVED && OLD"},
 	}},
 	{"snapshot-over-conflict", "reports a loss that has not happened|two entries are committed", []edit{
