@@ -1,5 +1,4 @@
-// Command cluster is an example program that embeds a member. Run several instances of it to form a cluster. See
-// docs/guides/embedded-cluster.md.
+// Command cluster is a complete program whose copies form a cluster. See docs/guides/embedded-cluster.md.
 package main
 
 import (
