@@ -172,6 +172,9 @@ func parse(path string, b []byte) (File, error) {
 		return File{}, &CorruptError{File: path, Reason: "the format version is missing"}
 	}
 	if *head.Format > Format {
+		if hasDamagedVersion(b) {
+			return File{}, &CorruptError{File: path, Reason: "the format version does not match the checksum"}
+		}
 		return File{}, &FormatError{File: path, Format: *head.Format}
 	}
 	var f File
@@ -184,6 +187,28 @@ func parse(path string, b []byte) (File, error) {
 		return File{}, &CorruptError{File: path, Reason: "the content does not match the checksum; the file was damaged or edited"}
 	}
 	return f, nil
+}
+
+// hasDamagedVersion reports whether b was written in the current format, although it shows a higher version. The checksum
+// covers the version, so a file from a newer release has a different checksum. Without this check, one flipped bit would stop
+// the member from repairing itself, because a member never discards the data of a newer release.
+func hasDamagedVersion(b []byte) bool {
+	var f File
+	if err := json.Unmarshal(b, &f); err != nil {
+		return false
+	}
+	f.Format = Format
+	original, err := f.encode()
+	if err != nil || len(original) != len(b) {
+		return false
+	}
+	changedBytes := 0
+	for i := range b {
+		if b[i] != original[i] {
+			changedBytes++
+		}
+	}
+	return changedBytes == 1
 }
 
 // isStorable reports whether f, whose encoding is b, is within the limits of the format.

@@ -96,8 +96,7 @@ func TestFlippedBitIsDetected(t *testing.T) {
 		bad := bytes.Clone(good)
 		bad[bit/8] ^= 1 << (bit % 8)
 		var corrupt *CorruptError
-		var format *FormatError // the flipped bit is in the format version
-		if f, err := parse("x", bad); !errors.As(err, &corrupt) && !errors.As(err, &format) {
+		if f, err := parse("x", bad); !errors.As(err, &corrupt) {
 			t.Errorf("bit %d flipped: got %+v and error %v", bit, f, err)
 		}
 	}
@@ -113,6 +112,19 @@ func TestNewerFormat(t *testing.T) {
 	_, err := parse("/d/member.json", []byte(`{"format":7,"anything":[]}`))
 	if !errors.As(err, &format) || format.Format != 7 || !strings.Contains(err.Error(), "/d/member.json has data format 7") {
 		t.Errorf("got error %v, want a FormatError for format 7", err)
+	}
+}
+
+func TestNewerFormatWithTheSameFields(t *testing.T) {
+	newer := sample
+	newer.Format = Format + 1
+	b, err := newer.encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var format *FormatError
+	if _, err := parse("x", b); !errors.As(err, &format) {
+		t.Errorf("got error %v, want a FormatError", err)
 	}
 }
 
