@@ -20,7 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/sys/abspath"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -100,7 +100,7 @@ func (c Config) withDefaults() Config {
 	if c.Limits == (kv.Limits{}) {
 		c.Limits = kv.Limits{KeyBytes: 64 << 10, RequestBytes: 1<<31 - 1, Ops: 1 << 20, Depth: 100}
 	}
-	c.Profile = abspath.Of(c.Profile) // the program can change its working directory later
+	c.Profile = posix.AbsPath(c.Profile) // the program can change its working directory later
 	c.Limits = c.Limits.WithDefaults()
 	return c
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/lastgood"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/sys/abspath"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -77,7 +77,7 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	if c.File == "" || c.Wait < 0 {
 		return nil, kv.Errorf(kv.InvalidArgument, "invalid cache: File is required, and Wait must not be negative")
 	}
-	c.File = abspath.Of(c.File) // the program can change its working directory later
+	c.File = posix.AbsPath(c.File) // the program can change its working directory later
 	o := lastgood.Options{Path: c.File, Subject: subject, Wait: cmp.Or(c.Wait, lastgood.DefaultWait), Report: func(message string) {
 		cmp.Or(c.Logger, slog.Default()).Warn("configuration cache", "event", message)
 	}}

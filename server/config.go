@@ -13,8 +13,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/server/conn"
-	"github.com/concord-kv/concord/internal/sys/abspath"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -137,7 +137,7 @@ func (c Config) withDefaults() Config {
 		Timeout:       cmp.Or(c.KeepAlive.Timeout, 20*time.Second),
 		OnlyWithCalls: c.KeepAlive.OnlyWithCalls,
 	}
-	c.Auth.IssuerSecretsDir = abspath.Of(c.Auth.IssuerSecretsDir)
+	c.Auth.IssuerSecretsDir = posix.AbsPath(c.Auth.IssuerSecretsDir)
 	c.TLS = conn.WithProtocols(c.TLS, Everything)
 	return c
 }

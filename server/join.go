@@ -2,7 +2,7 @@ package server
 
 import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
-	"github.com/concord-kv/concord/internal/api/httpapi/joinapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 )
 
 // JoinKeys is what a member sends to a machine that runs 'concord join' with a valid join token.
@@ -21,14 +21,14 @@ type JoinKeys struct {
 }
 
 func (s *Server) joinRoutes() []httpapi.Route {
-	return joinapi.Routes(joinapi.Config{
+	return adminapi.JoinRoutes(adminapi.JoinConfig{
 		Cluster: s.member.Cluster, Capabilities: s.member.Caps, Logger: s.cfg.Logger,
-		Keys: func() (joinapi.Keys, error) {
+		Keys: func() (adminapi.JoinKeys, error) {
 			if s.cfg.JoinKeys == nil {
-				return joinapi.Keys{Refusal: "it was started without the setting tls-authority"}, nil
+				return adminapi.JoinKeys{Refusal: "it was started without the setting tls-authority"}, nil
 			}
 			keys, err := s.cfg.JoinKeys()
-			return joinapi.Keys(keys), err
+			return adminapi.JoinKeys(keys), err
 		},
 	})
 }

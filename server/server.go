@@ -52,7 +52,6 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/server/pages"
 	"github.com/concord-kv/concord/internal/server/router"
-	"github.com/concord-kv/concord/internal/server/samples"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
@@ -70,7 +69,7 @@ type Server struct {
 	gate      *gate.Gate
 	oidc      *oidc.Service // nil if the member has no external identities
 	metrics   *metrics.Metrics
-	samples   *samples.Recorder
+	samples   *pages.LoadRecorder
 	grpc      *grpc.Server
 	health    *pages.HealthService
 	gateway   *gateway.Gateway // nil if disabled
@@ -192,7 +191,7 @@ func (s *Server) auditLogLevel(ctx context.Context, level string) {
 func (s *Server) newHTTPServer() *http.Server {
 	cfg := s.cfg.HTTP
 	s.router = router.New(s.gate, s.limits, s.metrics)
-	s.samples = samples.New(samples.Source{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
+	s.samples = pages.NewLoadRecorder(pages.LoadSource{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
 	more := adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger, s.auditLogLevel)
 	more = append(more, adminapi.SamplesRoute(s.samples.Recent), s.loginPageRoute(), adminapi.DiagnosisRoute(s.member.Wiring.Doctor))
 	more = append(more, adminapi.AccessRoutes(s.member.Wiring)...)

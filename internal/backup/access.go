@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
-	"github.com/concord-kv/concord/internal/layout/secretkey"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -23,7 +23,7 @@ type Access struct {
 
 	tables  *auth.Tables
 	retired []machine.Fingerprint
-	secrets secretkey.Rules
+	secrets keyclass.SecretRules
 	backups kv.BackupSchedule
 	revoked []string // the keys of package revokedkey
 

@@ -13,16 +13,15 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cluster"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/config"
+	"github.com/concord-kv/concord/internal/cli/coordination"
 	"github.com/concord-kv/concord/internal/cli/etcd"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/history"
 	"github.com/concord-kv/concord/internal/cli/keys"
-	"github.com/concord-kv/concord/internal/cli/locks"
 	"github.com/concord-kv/concord/internal/cli/machine"
 	"github.com/concord-kv/concord/internal/cli/pod"
 	"github.com/concord-kv/concord/internal/cli/profiles"
 	"github.com/concord-kv/concord/internal/cli/serve"
-	"github.com/concord-kv/concord/internal/cli/services"
 	"github.com/concord-kv/concord/internal/cli/tls"
 )
 
@@ -82,7 +81,7 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 			keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand,
 		}},
 		{"Coordination:", constructors{
-			keys.NewLeaseCommand, locks.NewLockCommand, locks.NewElectCommand, locks.NewQueueCommand,
+			keys.NewLeaseCommand, coordination.NewLockCommand, coordination.NewElectCommand, coordination.NewQueueCommand,
 		}},
 		{"History and undo:", constructors{
 			history.NewHistoryCommand, history.NewDiffCommand, history.NewBlameCommand, history.NewUndoCommand,
@@ -92,7 +91,7 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 			config.NewApplyCommand, config.NewDumpCommand, config.NewLoadCommand, config.NewEditCommand, config.NewRunCommand,
 			config.NewTemplateCommand, config.NewSchemaCommand, config.NewReadersCommand,
 		}},
-		{"Service discovery:", constructors{services.NewServiceCommand, services.NewDNSCommand}},
+		{"Service discovery:", constructors{coordination.NewServiceCommand, coordination.NewDNSCommand}},
 		{"Start members:", constructors{
 			machine.NewInitCommand, machine.NewJoinCommand,
 			serve.NewServeCommand, tls.NewSecretCommand, tls.NewTLSCommand, serve.NewDevCommand,

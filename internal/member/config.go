@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
-	"github.com/concord-kv/concord/internal/sys/abspath"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -183,10 +183,10 @@ func (c *Config) validate() error {
 // resolvePaths makes all paths absolute, because the program can change its working directory while the member runs.
 func (c *Config) resolvePaths() {
 	if c.Hooks.Files == vfs.OS() { // a simulated disk has no working directory
-		c.Dir = abspath.Of(c.Dir)
+		c.Dir = posix.AbsPath(c.Dir)
 	}
-	c.Cluster.SecretFile = abspath.Of(c.Cluster.SecretFile)
-	c.Cluster.SeedFile = abspath.Of(c.Cluster.SeedFile)
+	c.Cluster.SecretFile = posix.AbsPath(c.Cluster.SecretFile)
+	c.Cluster.SeedFile = posix.AbsPath(c.Cluster.SeedFile)
 }
 
 // checkSingleStore returns an error if the member would run alone although an option asks for a cluster. Each copy of a program would

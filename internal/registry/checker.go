@@ -14,7 +14,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
-	"github.com/concord-kv/concord/internal/registry/probe"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/internal/sys/resources"
@@ -217,7 +216,7 @@ func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValu
 		if ctx.Err() != nil {
 			return
 		}
-		if !errors.Is(err, probe.ErrLocal) {
+		if !errors.Is(err, errLocalFailure) {
 			t.record(err)
 		}
 		t.setDisabled(c.isDisabled(ref))
@@ -264,7 +263,7 @@ func (c *checker) test(ctx context.Context, check service.Check, failing bool) e
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return probe.Run(ctx, check, c.memberHosts())
+	return runProbe(ctx, check, c.memberHosts())
 }
 
 // writeVote stores this member's health check result, unless an equal result is stored. A failed

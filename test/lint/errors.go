@@ -13,7 +13,7 @@ import (
 var libraryErrors = []string{
 	"client/errors.go", "client/failure.go", // gRPC, net/http and crypto/tls
 	"internal/config/configfile/yamlsyntax.go", // the YAML parser
-	"internal/registry/probe/probe.go",         // net/http
+	"internal/registry/probe.go",               // net/http
 	"internal/server/conn/split.go",            // crypto/tls
 	"service/check.go",                         // encoding/json
 }

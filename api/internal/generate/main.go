@@ -20,7 +20,6 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/authapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/historyapi"
-	"github.com/concord-kv/concord/internal/api/httpapi/joinapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/leasesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
@@ -61,7 +60,7 @@ func routes() []httpapi.Route {
 		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, nil, kv.Limits{}),
 		adminapi.AccessRoutes(wiring.Member{}), adminapi.ReaderRoutes(nil),
 		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil), adminapi.DiagnosisRoute(nil)},
-		joinapi.Routes(joinapi.Config{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{}, nil)},
+		adminapi.JoinRoutes(adminapi.JoinConfig{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{}, nil)},
 	)
 }
 

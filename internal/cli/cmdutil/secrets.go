@@ -8,7 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -30,7 +30,7 @@ func (p *Printer) LoadSecretKeys(ctx context.Context, c *client.Client) {
 	}
 	rules, err := c.SecretKeys(ctx)
 	if err == nil || kv.CodeOf(err) == kv.Unsupported || kv.CodeOf(err) == kv.NotFound { // etcd and older members have no rules
-		p.values.isSecret, err = secretkey.Matcher(rules.Expression)
+		p.values.isSecret, err = keyclass.SecretMatcher(rules.Expression)
 	}
 	p.values.hideAll = err != nil
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
-	"github.com/concord-kv/concord/internal/sys/abspath"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // ForProgram returns the checked settings of a member that runs inside an application. values contains the settings from the code of
@@ -85,19 +85,19 @@ func (s *Member) checkSingleMember() error {
 // makePathsAbsolute resolves all relative paths in the settings, because the application can change its working directory later.
 func (s *Member) makePathsAbsolute() {
 	if !destination.IsURL(s.Backups.To) {
-		s.Backups.To = abspath.Of(s.Backups.To)
+		s.Backups.To = posix.AbsPath(s.Backups.To)
 	}
 	for _, path := range []*string{
 		&s.DataDir, &s.dataBase, &s.Cluster.SecretFile, &s.Cluster.JoinFile, &s.Auth.RootTokenFile, &s.Auth.IssuerSecretsDir,
 		&s.TLS.Cert, &s.TLS.Key, &s.TLS.ClientCA, &s.TLS.Authority, &s.TLS.PublicCert, &s.TLS.PublicKey,
 		&s.TLS.PeerCert, &s.TLS.PeerKey, &s.TLS.PeerCA, &s.Backups.CA, &s.Backups.Credentials,
 	} {
-		*path = abspath.Of(*path)
+		*path = posix.AbsPath(*path)
 	}
 	tokenOptions := strings.Split(s.Auth.Token, ",")
 	for i, option := range tokenOptions {
 		if name, path, _ := strings.Cut(option, "="); name == "priv-key" || name == "pub-key" {
-			tokenOptions[i] = name + "=" + abspath.Of(path)
+			tokenOptions[i] = name + "=" + posix.AbsPath(path)
 		}
 	}
 	s.Auth.Token = strings.Join(tokenOptions, ",")

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 )
 
 // Access manages credentials, and the rules that mark the values of keys as secret. These operations are not part of the public package
@@ -17,8 +17,8 @@ type Access interface {
 	ExpiredTokens(ctx context.Context) ([]ExpiredToken, error)
 	// SecretKeys returns the rules that say which keys have secret values. It also returns the key prefixes that are excluded from the
 	// change history. Their values count as secret too.
-	SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []string, _ error)
-	ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error
+	SecretKeys(ctx context.Context) (_ keyclass.SecretRules, excluded []string, _ error)
+	ChangeSecretKeys(ctx context.Context, r keyclass.SecretRules, remove bool) error
 	// Audit adds an action of the caller to the audit records of the history. It is for actions that change nothing else in the replicated
 	// state.
 	Audit(ctx context.Context, action, target, details string)

@@ -1,5 +1,5 @@
-// Package keyclass recognizes the keys of locks, queues and services. The change history, the undo function and the web console all use
-// it. It recognizes keys by Concord's own key formats, and never by how often they are written.
+// Package keyclass recognizes the keys of locks, queues and services, and the keys with secret values. It looks at the format of a
+// key, and never at how often the key is written.
 package keyclass
 
 import (

@@ -5,29 +5,29 @@ import (
 	"context"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
 // SecretKeys implements [wiring.Access]. It returns the rules that say which keys hold secrets. If no majority is reachable, it returns
 // this member's local copy of the rules.
-func (a *Access) SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []string, _ error) {
+func (a *Access) SecretKeys(ctx context.Context) (_ keyclass.SecretRules, excluded []string, _ error) {
 	short, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
 	defer cancel()
 	_ = a.host.Barrier(short, kv.Strong)
 	if err := a.Authorize(ctx, kv.AnyUser); err != nil {
-		return secretkey.Rules{}, nil, err
+		return keyclass.SecretRules{}, nil, err
 	}
 	subject := a.host.Machine.Subject(a.Caller(ctx))
 	hidden, err := subject.HiddenPrefixes()
 	if err != nil {
-		return secretkey.Rules{}, nil, err
+		return keyclass.SecretRules{}, nil, err
 	}
 	return a.host.Machine.SecretKeys(), slices.DeleteFunc(slices.Clone(a.host.Machine.History().Exclude), hidden), nil
 }
 
-func (a *Access) ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error {
+func (a *Access) ChangeSecretKeys(ctx context.Context, r keyclass.SecretRules, remove bool) error {
 	if err := cmp.Or(a.host.Barrier(ctx, kv.Strong), a.host.Machine.RequireLevel(machine.Level4, "a rule for secret keys")); err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/concord-kv/concord/internal/sys/abspath"
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
@@ -37,7 +36,7 @@ func listenUnix(path string) (net.Listener, error) {
 		return l, nil
 	}
 	l.SetUnlinkOnClose(false)
-	return &unixListener{UnixListener: l, path: abspath.Of(path)}, nil
+	return &unixListener{UnixListener: l, path: posix.AbsPath(path)}, nil
 }
 
 // unixListener is a Unix socket listener that deletes its socket file when it is closed. It uses the file's absolute path. With a

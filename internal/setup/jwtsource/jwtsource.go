@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
-	"github.com/concord-kv/concord/internal/sys/abspath"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -30,7 +30,7 @@ func Open(spec string) (source Source, err error) {
 	kind, argument, _ := strings.Cut(Absolute(spec), ":")
 	switch {
 	case argument != "" && kind == "file":
-		path := abspath.Of(argument)
+		path := posix.AbsPath(argument)
 		source = func(context.Context) (string, error) { return readFile(path) }
 		_, err = os.Stat(argument)
 	case argument != "" && kind == "env":

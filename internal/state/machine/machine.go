@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/lease"
 	"github.com/concord-kv/concord/internal/state/mvcc"
@@ -140,7 +140,7 @@ type config struct {
 	backups  kv.StoredBackupSchedule
 	quotas   prefixTable[quota]
 	schemas  Schemas
-	secrets  secretkey.Rules
+	secrets  keyclass.SecretRules
 	retired  []Fingerprint // in the order of their retirement
 	changed  chan struct{} // closed when another config replaces this one
 }

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/layout/requestid"
 	"github.com/concord-kv/concord/internal/layout/schemakey"
-	"github.com/concord-kv/concord/internal/layout/secretkey"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/kv"
@@ -47,7 +47,7 @@ func (g *generator) newerCommand(m *Machine) []byte {
 	case 9:
 		return EncodeRetireKeys(nil, []Fingerprint{{byte(g.IntN(9))}})
 	case 10:
-		return EncodeSecretKeys(nil, secretkey.Rules{Prefixes: []string{string(g.key())}}, !on)
+		return EncodeSecretKeys(nil, keyclass.SecretRules{Prefixes: []string{string(g.key())}}, !on)
 	case 11:
 		issuer := trust.Issuer{Name: "i", IssuerSettings: trust.IssuerSettings{URL: "u", Audience: fmt.Sprint(g.IntN(20) / 19)}}
 		return EncodeTrustChange(nil, &auth.TrustChange{Op: auth.SetIssuer, Issuer: issuer})

@@ -8,7 +8,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -19,14 +19,14 @@ import (
 //	rules   = n prefix… n pattern…
 
 // SecretKeys returns the rules that select the keys with secret values. The caller must not modify them.
-func (m *Machine) SecretKeys() secretkey.Rules { return m.config.Load().secrets }
+func (m *Machine) SecretKeys() keyclass.SecretRules { return m.config.Load().secrets }
 
 // EncodeSecretKeys encodes a command that adds or removes the rules r. These rules say which keys have secret values.
-func EncodeSecretKeys(dst []byte, r secretkey.Rules, remove bool) []byte {
+func EncodeSecretKeys(dst []byte, r keyclass.SecretRules, remove bool) []byte {
 	return appendSecretKeys(append(dst, byte(kindSecretKeys), 0, boolByte(remove)), r)
 }
 
-func appendSecretKeys(dst []byte, r secretkey.Rules) []byte {
+func appendSecretKeys(dst []byte, r keyclass.SecretRules) []byte {
 	for _, list := range r.Lists() {
 		dst = binary.AppendUvarint(dst, uint64(len(*list)))
 		for _, text := range *list {
@@ -37,7 +37,7 @@ func appendSecretKeys(dst []byte, r secretkey.Rules) []byte {
 }
 
 func (m *Machine) runSecretKeys(d *decoder) any {
-	remove, change := d.byte() == 1, secretkey.Rules{}
+	remove, change := d.byte() == 1, keyclass.SecretRules{}
 	for _, list := range change.Lists() {
 		for n := d.count(1); n > 0 && d.err == nil; n-- {
 			*list = append(*list, string(d.bytes()))
@@ -65,19 +65,19 @@ func changeSecretList(list *[]string, texts []string, remove bool) error {
 	*list = slices.Clone(*list)
 	for _, text := range texts {
 		at, exists := slices.BinarySearch(*list, text)
-		validLength := text != "" && len(text) <= secretkey.MaxBytes
+		validLength := text != "" && len(text) <= keyclass.MaxSecretRuleBytes
 		printable := utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
 		switch {
 		case !validLength || !printable:
 			return kv.Errorf(kv.InvalidArgument, "invalid prefix or pattern %.80q: must be 1 to %d bytes of UTF-8 without control characters",
-				text, secretkey.MaxBytes)
+				text, keyclass.MaxSecretRuleBytes)
 		case remove && !exists:
 			return kv.Errorf(kv.NotFound, "no rule for secret keys has the text %q; nothing was changed", text)
 		case remove:
 			*list = slices.Delete(*list, at, at+1)
 		case exists:
-		case len(*list) == secretkey.MaxRules:
-			return kv.Errorf(kv.InvalidArgument, "too many rules for secret keys: at most %d prefixes and %[1]d patterns", secretkey.MaxRules)
+		case len(*list) == keyclass.MaxSecretRules:
+			return kv.Errorf(kv.InvalidArgument, "too many rules for secret keys: at most %d prefixes and %[1]d patterns", keyclass.MaxSecretRules)
 		default:
 			*list = slices.Insert(*list, at, text)
 		}
@@ -87,6 +87,6 @@ func changeSecretList(list *[]string, texts []string, remove bool) error {
 
 func (c *stateSnapshot) readSecretKeys(s *sectionReader) {
 	for _, list := range c.config.secrets.Lists() {
-		s.repeat(secretkey.MaxRules, func() { *list = append(*list, string(s.bytes(secretkey.MaxBytes))) })
+		s.repeat(keyclass.MaxSecretRules, func() { *list = append(*list, string(s.bytes(keyclass.MaxSecretRuleBytes))) })
 	}
 }

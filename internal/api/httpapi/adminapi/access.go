@@ -8,7 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/wiring"
-	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
@@ -65,7 +65,7 @@ func (a *accessAPI) secretKeys(ctx context.Context, _ *wire.None) (out wire.Secr
 	}
 	r, excluded, err := a.Access.SecretKeys(ctx)
 	list := func(texts []string) []string { return append([]string{}, texts...) }
-	all := secretkey.Rules{Prefixes: slices.Concat(r.Prefixes, excluded), Patterns: r.Patterns}
+	all := keyclass.SecretRules{Prefixes: slices.Concat(r.Prefixes, excluded), Patterns: r.Patterns}
 	return wire.SecretKeys{Prefixes: list(r.Prefixes), Patterns: list(r.Patterns), Excluded: list(excluded), Expression: all.Expression()}, err
 }
 
@@ -73,7 +73,7 @@ func (a *accessAPI) changeSecretKeys(ctx context.Context, c *wire.SecretKeysChan
 	if a.Access == nil {
 		return out, errNoCapability
 	}
-	if err := a.Access.ChangeSecretKeys(ctx, secretkey.Rules{Prefixes: c.Prefixes, Patterns: c.Patterns}, c.Remove); err != nil {
+	if err := a.Access.ChangeSecretKeys(ctx, keyclass.SecretRules{Prefixes: c.Prefixes, Patterns: c.Patterns}, c.Remove); err != nil {
 		return out, err
 	}
 	return a.secretKeys(ctx, nil)

@@ -1,4 +1,5 @@
-// Package adminapi implements the HTTP routes that manage a cluster and its access tokens. The routes are declared in package wire.
+// Package adminapi implements the HTTP routes that manage a cluster and its access tokens, and those with which a machine joins the
+// cluster. The routes are declared in package wire.
 package adminapi
 
 import (

@@ -1,0 +1,194 @@
+package coordination
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/lockkey"
+	"github.com/concord-kv/concord/kv"
+)
+
+// oncePerSchedule decides whether the user's command is due. 'concord lock --once-per' runs that command at most once per period.
+type oncePerSchedule struct {
+	// key is the store key that records when the user's command last ran. It must not start with the lock's name and a slash. Clients
+	// of etcd would treat such a key as a holder of the lock.
+	key    string
+	lock   string
+	period time.Duration
+}
+
+func newOncePerSchedule(name string, period time.Duration) oncePerSchedule {
+	return oncePerSchedule{name + lockkey.LastRun, name, period}
+}
+
+// lastRun records when a command with --once-per last ran. It is stored in schedule.key.
+//
+// The times come from the local clock of the machine that ran the command. Cron uses that clock too, so a job for 03:00 records 03:00
+// even if the clock is wrong. Cluster time is unsuitable, because it stops while there is no leader.
+type lastRun struct {
+	Started time.Time `json:"started"`
+	// Period is the start of the --once-per interval to which this run belongs. A run may begin slightly early, so Period can be later
+	// than the field Started.
+	Period time.Time `json:"period"`
+	Host   string    `json:"host,omitempty"`
+}
+
+// With --once-per, a run may start slightly before its interval has passed. maxEarly is the upper limit of this tolerance. It exceeds
+// one hour, because daylight saving time can shorten a day by an hour.
+const maxEarly = 2 * time.Hour
+
+// earliest returns the time from which the user's command may run again: slightly before the --once-per interval ends. The tolerance is
+// needed because cron is not exact. Without it, a start that is one second early would be skipped, and a whole interval would have no
+// run.
+func (s oncePerSchedule) earliest(last lastRun) time.Time {
+	return last.Period.Add(s.period - min(s.period/10, maxEarly))
+}
+
+// next returns the [lastRun] to store if the user's command starts now. If the command starts slightly early, the next --once-per
+// interval still begins at the scheduled time. Otherwise, the schedule would drift earlier with each run.
+func (s oncePerSchedule) next(last lastRun, now time.Time) lastRun {
+	run := lastRun{Started: now, Period: now}
+	if due := last.Period.Add(s.period); due.After(now) {
+		run.Period = due
+	}
+	return run
+}
+
+// isDue reports whether the command of 'lock --once-per' may run now. It also returns the stored record of the command's last run.
+func (s oncePerSchedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due bool, err error) {
+	k, err := kv.Get(ctx, store, s.key, kv.Strong)
+	switch {
+	case errors.Is(err, kv.ErrKeyNotFound):
+		return last, true, nil
+	case err != nil:
+		return last, false, s.explain(err)
+	case json.Unmarshal(k.Value, &last) != nil || last.Period.IsZero():
+		return last, false, clierr.WithHint(fmt.Errorf("the key %s does not contain a run of --once-per", output.Printable(k.Key)),
+			"Use another name for the lock, or delete the key.")
+	}
+	return last, !time.Now().Before(s.earliest(last)), nil
+}
+
+// startTime is how long the user's command may take to start under 'lock --once-per'. The lock holder records the run before it starts
+// the command, and undoes the record if the start fails. Other clients therefore trust the record only after startTime.
+const startTime = time.Second
+
+// mayBeDue reports whether it is time to run the scheduled command again. The caller need not hold the lock.
+//
+// Another client may have just recorded a run, and will withdraw that record if its command fails to start. So mayBeDue checks twice
+// before it returns false. If the lock is held, it waits briefly in between.
+func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
+	if last, due, err = s.isDue(ctx, store); due || err != nil {
+		return last, due, err
+	}
+	holders, err := store.Range(ctx, kv.Range{Key: []byte(s.lock + "/"), End: kv.Prefix([]byte(s.lock + "/")), CountOnly: true})
+	if err != nil {
+		return last, false, err
+	}
+	if holders.Count > 0 && !retry.Sleep(ctx, min(startTime, s.period/10)) {
+		return last, false, clierr.Exit(exitInterrupted)
+	}
+	return s.isDue(ctx, store)
+}
+
+// store records the latest run of a command with --once-per. The record expires when the current --once-per interval ends. Otherwise a
+// machine with a wrong clock could record a time far in the future, and block all runs until then.
+func (s oncePerSchedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
+	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
+		_, err = kv.Delete(ctx, fenced, s.key)
+	} else {
+		value, _ := json.Marshal(run) // never fails for these times
+		_, err = kv.Put(ctx, fenced, s.key, value, kv.WithTTL(min(ttl, kv.MaxTTL)))
+	}
+	return s.explain(err)
+}
+
+// acquireWhileDue waits for the lock of 'concord lock --once-per'. It stops waiting as soon as another machine has started the user's
+// command in the current period. Otherwise, if that run lasted into the next period, this machine would start a second run right after
+// it.
+func (s oncePerSchedule) acquireWhileDue(
+	ctx context.Context, store kv.Store, acquire func(context.Context) error,
+) (last lastRun, due bool, err error) {
+	waiting, cancel := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	due = true
+	polling.Go(func() {
+		for retry.Sleep(waiting, min(startTime, s.period/10)) {
+			// Errors are ignored here, because the call of acquire below reports them.
+			if run, stillDue, err := s.mayBeDue(waiting, store); err == nil && !stillDue {
+				last, due = run, false
+				cancel()
+			}
+		}
+	})
+	err = acquire(waiting)
+	cancel()
+	polling.Wait()
+	if !due {
+		err = nil
+	}
+	return last, due, err
+}
+
+// runIfDue implements the flag --once-per: it runs the user's program, unless the program has already run in the current period. The
+// function "acquire" must take the lock and store it in h.lock.
+func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan oncePerSchedule, acquire func(context.Context) error, program []string) error {
+	last, due, err := plan.mayBeDue(ctx, s) // does not wait for the machine that runs the program
+	if due || retry.Temporary(err) {
+		last, due, err = plan.acquireWhileDue(ctx, s, acquire)
+	}
+	if due && err == nil {
+		last, due, err = plan.isDue(ctx, s)
+		if due {
+			return h.recordAndRun(ctx, coord.Fenced(s, h.lock), plan, last, program)
+		}
+	}
+	if h.lock != nil {
+		err = errors.Join(err, h.end(ctx))
+	}
+	if err == nil && !h.quiet {
+		fmt.Fprintf(h.env.Err, "%s: skipped, because %s started the program at %s; the next run is possible at %s\n", h.what,
+			output.OrDash(output.ReplaceUnprintable(last.Host)), last.Started.Local().Format(time.DateTime),
+			plan.earliest(last).Local().Format(time.DateTime))
+	}
+	return err
+}
+
+// recordAndRun runs the user's command for --once-per. It stores the start time in the cluster first, so that a crash cannot cause a
+// second run in this period. If the command fails to start, the previous start time is restored, so that another machine can try.
+func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan oncePerSchedule, last lastRun, program []string) error {
+	uninterrupted := context.WithoutCancel(ctx)
+	h.notStarted = func() {
+		limited, cancel := context.WithTimeout(uninterrupted, releaseTimeout)
+		defer cancel()
+		if err := plan.store(limited, fenced, last); err != nil {
+			fmt.Fprintf(h.env.Err, "%s: the program has not run, but the period may be used up; delete the key %s to permit a run: %v\n",
+				h.what, output.ShellQuote(plan.key), err)
+		}
+	}
+	run := plan.next(last, time.Now().UTC())
+	run.Host, _ = os.Hostname() // empty if unknown
+	if err := plan.store(ctx, fenced, run); err != nil {
+		if retry.Temporary(err) || ctx.Err() != nil { // the outcome is unknown
+			h.notStarted()
+		}
+		return errors.Join(err, h.end(ctx))
+	}
+	return h.run(ctx, program)
+}
+
+func (s oncePerSchedule) explain(err error) error {
+	if errors.Is(err, kv.ErrPermissionDenied) {
+		return clierr.WithHint(err, "--once-per also needs the permission to read and write the key "+output.ShellQuote(s.key)+".")
+	}
+	return err
+}
