@@ -1,13 +1,14 @@
-package cmdline
+package sys_test
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/sys/cmdline"
 	"github.com/concord-kv/concord/kv"
 )
 
-func TestRedact(t *testing.T) {
+func TestCommandLineRedact(t *testing.T) {
 	token := kv.NewSecretToken()
 	for line, want := range map[string]string{
 		"join --dir d " + token:                  "join --dir d ***",
@@ -18,7 +19,7 @@ func TestRedact(t *testing.T) {
 		"serve --data-dir /srv/concord_data":     "serve --data-dir /srv/concord_data",
 		"serve --trace-endpoint=https://u:p@a:1": "serve --trace-endpoint=https://***@a:1",
 	} {
-		if got := strings.Join(Redact(strings.Fields(line)), " "); got != want {
+		if got := strings.Join(cmdline.Redact(strings.Fields(line)), " "); got != want {
 			t.Errorf("%s: got %s, want %s", line, got, want)
 		}
 	}

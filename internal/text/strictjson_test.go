@@ -1,4 +1,4 @@
-package strictjson
+package text_test
 
 import (
 	"encoding/json"
@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/concord-kv/concord/internal/text/strictjson"
 )
 
-func decode(r *Reader) (any, error) {
+func decode(r *strictjson.Reader) (any, error) {
 	switch kind := r.Peek(); kind {
 	case '{':
 		object := map[string]any{}
@@ -32,8 +34,8 @@ func decode(r *Reader) (any, error) {
 	}
 }
 
-// FuzzReader compares the accepted texts with the strict mode of jsontext, and the values with encoding/json.
-func FuzzReader(f *testing.F) {
+// FuzzJSONReader compares the accepted texts with the strict mode of jsontext, and the values with encoding/json.
+func FuzzJSONReader(f *testing.F) {
 	for _, seed := range []string{
 		``, `1 2`, ` [1e999 ,[],{"a":{"a":null}},"\"", true]`, `{"a":1,"\u0061":2}`, `{"a":1,"A":2}`, `{"\ud800":1}`, `["\ud83d\ude00\\ud800"]`,
 		`"\udc00"`, "\"\xff\"", `{"a":`, `[1,]`, strings.Repeat("[", 20_000),
@@ -42,7 +44,7 @@ func FuzzReader(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, input string) {
 		text := []byte(input)
-		err := Check(text)
+		err := strictjson.Check(text)
 		if (err == nil) != jsontext.Value(input).IsValid() || string(text) != input {
 			t.Fatalf("%q: got the error %v and the text %q", input, err, text)
 		}
@@ -52,7 +54,7 @@ func FuzzReader(f *testing.F) {
 		var want any
 		dec := json.NewDecoder(strings.NewReader(input))
 		dec.UseNumber()
-		got, err := decode(NewReader(text))
+		got, err := decode(strictjson.NewReader(text))
 		if err := errors.Join(err, dec.Decode(&want)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: got %v, %v; want %v", input, got, err, want)
 		}

@@ -1,4 +1,4 @@
-package extension
+package etcdapi_test
 
 import (
 	"testing"
@@ -7,6 +7,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/concord-kv/concord/internal/api/extension"
 )
 
 // TestWireFormat compares the encoding with that of earlier versions, which
@@ -18,17 +20,17 @@ func TestWireFormat(t *testing.T) {
 		fields proto.Message
 		want   string
 	}{
-		{"request", &Request{Wanted: true}, "\xc0\x3e\x01"},
-		{"read", &ReadRequest{Wanted: true, Level: proto.Uint64(2)}, "\xc0\x3e\x01\xc8\x3e\x02"},
-		{"write", &WriteRequest{Wanted: true, TtlMs: proto.Uint64(300), Client: client, Sequence: 9}, "\xc0\x3e\x01\xc8\x3e\xac\x02\x92\x3f\x100123456789abcdef\x98\x3f\x09"},
-		{"snapshot", &SnapshotRequest{Wanted: true, Format: 1}, "\xc0\x3e\x01\xc8\x3e\x01"},
-		{"header", &ResponseHeader{TimeMs: proto.Uint64(0)}, "\xc8\x3e\x00"},
-		{"key", &KeyValue{ExpiresMs: 5}, "\xc8\x3e\x05"},
-		{"lease", &Lease{TtlMs: proto.Uint64(7), LeftMs: proto.Uint64(0)}, "\xc8\x3e\x07\xd0\x3e\x00"},
-		{"status", &StatusResponse{ConcordVersion: "1", Role: 3, CompactRevision: 4, Hash: 5, Keys: 6}, "\xca\x3e\x011\xd0\x3e\x03\xd8\x3e\x04\xe0\x3e\x05\xe8\x3e\x06"},
+		{"request", &extension.Request{Wanted: true}, "\xc0\x3e\x01"},
+		{"read", &extension.ReadRequest{Wanted: true, Level: proto.Uint64(2)}, "\xc0\x3e\x01\xc8\x3e\x02"},
+		{"write", &extension.WriteRequest{Wanted: true, TtlMs: proto.Uint64(300), Client: client, Sequence: 9}, "\xc0\x3e\x01\xc8\x3e\xac\x02\x92\x3f\x100123456789abcdef\x98\x3f\x09"},
+		{"snapshot", &extension.SnapshotRequest{Wanted: true, Format: 1}, "\xc0\x3e\x01\xc8\x3e\x01"},
+		{"header", &extension.ResponseHeader{TimeMs: proto.Uint64(0)}, "\xc8\x3e\x00"},
+		{"key", &extension.KeyValue{ExpiresMs: 5}, "\xc8\x3e\x05"},
+		{"lease", &extension.Lease{TtlMs: proto.Uint64(7), LeftMs: proto.Uint64(0)}, "\xc8\x3e\x07\xd0\x3e\x00"},
+		{"status", &extension.StatusResponse{ConcordVersion: "1", Role: 3, CompactRevision: 4, Hash: 5, Keys: 6}, "\xca\x3e\x011\xd0\x3e\x03\xd8\x3e\x04\xe0\x3e\x05\xe8\x3e\x06"},
 	} {
 		m := new(pb.PutRequest)
-		Set(m, c.fields)
+		extension.Set(m, c.fields)
 		if got := string(m.ProtoReflect().GetUnknown()); got != c.want {
 			t.Errorf("%s is encoded as %q, want %q", c.name, got, c.want)
 		}
@@ -43,15 +45,15 @@ func TestWireFormat(t *testing.T) {
 func TestGetOther(t *testing.T) {
 	m := new(pb.RangeRequest)
 	m.ProtoReflect().SetUnknown(protoreflect.RawFields("\xc0\x3e\x01\x98\x7d\x05"))
-	if x, err := Get[ReadRequest](m); err != nil || !x.GetWanted() {
+	if x, err := extension.Get[extension.ReadRequest](m); err != nil || !x.GetWanted() {
 		t.Errorf("got %v, error %v; want wanted", x, err)
 	}
 }
 
-// TestJSON converts a request from JSON and a response to JSON, with nested
+// TestExtensionJSON converts a request from JSON and a response to JSON, with nested
 // Concord fields.
-func TestJSON(t *testing.T) {
-	types, err := NewJSONTypes()
+func TestExtensionJSON(t *testing.T) {
+	types, err := extension.NewJSONTypes()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,17 +62,17 @@ func TestJSON(t *testing.T) {
 	if err := protojson.Unmarshal([]byte(`{"wanted":true,"success":[{"request_put":{"key":"aw==","ttl_ms":"5000"}}]}`), dynamic); err != nil {
 		t.Fatal(err)
 	}
-	if err := Convert(dynamic, request); err != nil {
+	if err := extension.Convert(dynamic, request); err != nil {
 		t.Fatal(err)
 	}
 	put := request.Success[0].GetRequestPut()
-	if own, err := Get[WriteRequest](put); err != nil || string(put.Key) != "k" || own.GetTtlMs() != 5000 {
+	if own, err := extension.Get[extension.WriteRequest](put); err != nil || string(put.Key) != "k" || own.GetTtlMs() != 5000 {
 		t.Errorf("got the put %v with %v, error %v; want the key k and ttl_ms 5000", put, own, err)
 	}
 	response := &pb.PutResponse{Header: &pb.ResponseHeader{Revision: 3}}
-	Set(response.Header, &ResponseHeader{TimeMs: proto.Uint64(12)})
+	extension.Set(response.Header, &extension.ResponseHeader{TimeMs: proto.Uint64(12)})
 	dynamic = types.New(response)
-	if err := Convert(response, dynamic); err != nil {
+	if err := extension.Convert(response, dynamic); err != nil {
 		t.Fatal(err)
 	}
 	if got := dynamic.ProtoReflect().Get(dynamic.ProtoReflect().Descriptor().Fields().ByName("header")).Message(); got.Get(got.Descriptor().Fields().ByName("time_ms")).Uint() != 12 {

@@ -1,4 +1,4 @@
-package attempts
+package sys_test
 
 import (
 	"bytes"
@@ -9,10 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
-func TestFailing(t *testing.T) {
+func TestAttemptsFailing(t *testing.T) {
 	broken := errors.New("broken")
 	for name, test := range map[string]struct {
 		rounds   []error
@@ -31,11 +32,11 @@ func TestFailing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log bytes.Buffer
-				tracker := New(slog.New(slog.NewTextHandler(&log, nil)))
-				ctx := NewContext(t.Context(), tracker)
+				tracker := attempts.New(slog.New(slog.NewTextHandler(&log, nil)))
+				ctx := attempts.NewContext(t.Context(), tracker)
 				for _, err := range test.rounds {
-					Record(ctx, "task", err)
-					Record(ctx, "other task", nil)
+					attempts.Record(ctx, "task", err)
+					attempts.Record(ctx, "other task", nil)
 					time.Sleep(test.pause)
 				}
 				count := 0

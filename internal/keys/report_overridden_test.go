@@ -1,10 +1,11 @@
-package report
+package keys_test
 
 import (
 	"encoding/json"
 	"fmt"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/keys/report"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -13,12 +14,12 @@ func TestManyOverriddenKeys(t *testing.T) {
 	for i := range 5000 {
 		keys = append(keys, kv.KeyValue{Key: fmt.Append(nil, "app/<<<<<<<<", i), ModRevision: kv.Revision(i)})
 	}
-	r := kv.ConfigReader{Keys: append(MarkOverridden(keys), "app/used")}
+	r := kv.ConfigReader{Keys: append(report.MarkOverridden(keys), "app/used")}
 	encoded, err := json.Marshal(r)
 	if err != nil || len(encoded) > 9<<10 {
 		t.Errorf("the report has %d bytes (error %v), want at most 9 KiB", len(encoded), err)
 	}
-	got := Overridden(&r)
+	got := report.Overridden(&r)
 	if !got["app/<<<<<<<<4999"] || got["app/used"] {
 		t.Errorf("got %v, want the newest overridden key, and not app/used", got)
 	}

@@ -1,4 +1,4 @@
-package pager
+package keys_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -33,7 +34,7 @@ func valueBytes(page kv.RangeResult) (n int64) {
 func TestPagesHaveOneRevision(t *testing.T) {
 	m := filled(t, make([]int, 250))
 	keys, pages := 0, 0
-	for page, err := range Pages(t.Context(), m, Prefix("")) {
+	for page, err := range pager.Pages(t.Context(), m, pager.Prefix("")) {
 		if err != nil || page.Revision != 251 {
 			t.Fatalf("got the revision %d and %v, want 251", page.Revision, err)
 		}
@@ -49,26 +50,26 @@ func TestPagesHaveOneRevision(t *testing.T) {
 
 // Large values follow small ones, so the estimate from the first page is wrong.
 func TestPagesAreLimited(t *testing.T) {
-	sizes := slices.Concat(make([]int, 100), slices.Repeat([]int{100 << 10}, 60), []int{MaxBytes + 1})
+	sizes := slices.Concat(make([]int, 100), slices.Repeat([]int{100 << 10}, 60), []int{pager.MaxBytes + 1})
 	m := filled(t, sizes)
 	for name, limit := range map[string]func(kv.Range, int64) error{
 		"member": func(r kv.Range, size int64) error { return r.Reserve(size) },
 		"server": func(r kv.Range, size int64) error {
-			if size > MaxBytes && r.Limit > 1 {
+			if size > pager.MaxBytes && r.Limit > 1 {
 				return kv.Errorf(kv.ResourceExhausted, "the result is too large")
 			}
 			return nil
 		},
 	} {
-		s := ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+		s := pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 			plain := r
 			plain.Reserve = nil
 			page, err := m.Range(ctx, plain)
 			return page, errors.Join(err, limit(r, valueBytes(page)))
 		})
 		var got []int
-		for page, err := range Pages(t.Context(), s, Prefix("k")) {
-			if err != nil || valueBytes(page) > MaxBytes && len(page.KVs) > 1 {
+		for page, err := range pager.Pages(t.Context(), s, pager.Prefix("k")) {
+			if err != nil || valueBytes(page) > pager.MaxBytes && len(page.KVs) > 1 {
 				t.Fatalf("%s: got %d keys with %d bytes, and %v", name, len(page.KVs), valueBytes(page), err)
 			}
 			for _, k := range page.KVs {
@@ -83,9 +84,9 @@ func TestPagesAreLimited(t *testing.T) {
 
 func TestPagesEndAfterError(t *testing.T) {
 	for _, want := range []error{kv.ErrNoLeader, kv.ErrOverloaded, kv.Errorf(kv.ResourceExhausted, "one key is too large")} {
-		s := ReaderFunc(func(context.Context, kv.Range) (kv.RangeResult, error) { return kv.RangeResult{}, want })
+		s := pager.ReaderFunc(func(context.Context, kv.Range) (kv.RangeResult, error) { return kv.RangeResult{}, want })
 		var got []error
-		for _, err := range Pages(t.Context(), s, Prefix("k")) {
+		for _, err := range pager.Pages(t.Context(), s, pager.Prefix("k")) {
 			got = append(got, err)
 		}
 		if !slices.Equal(got, []error{want}) {

@@ -1,4 +1,4 @@
-package compaction
+package leader_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/concord-kv/concord/internal/member/leader/compaction"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -62,11 +63,11 @@ func encode(dst []byte, rev kv.Revision) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(rev))
 }
 
-func newScheduler(m *fakeMember) *Scheduler {
-	return New(Config{Leader: m, History: m, Encode: encode, OldestWatched: func() kv.Revision { return m.watched }})
+func newScheduler(m *fakeMember) *compaction.Scheduler {
+	return compaction.New(compaction.Config{Leader: m, History: m, Encode: encode, OldestWatched: func() kv.Revision { return m.watched }})
 }
 
-func TestStep(t *testing.T) {
+func TestCompactionStep(t *testing.T) {
 	const noLimit = 1 << 30
 	for name, test := range map[string]struct {
 		member fakeMember
@@ -86,7 +87,7 @@ func TestStep(t *testing.T) {
 	}
 }
 
-func TestRun(t *testing.T) {
+func TestCompactionRun(t *testing.T) {
 	for name, test := range map[string]struct {
 		err       error
 		proposals int // within 3.5s

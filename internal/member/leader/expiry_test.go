@@ -1,4 +1,4 @@
-package expiry
+package leader_test
 
 import (
 	"context"
@@ -12,16 +12,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/goleak"
-
+	"github.com/concord-kv/concord/internal/member/leader/expiry"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// fakeMember implements Leader and Deadlines. Its cluster time starts at 0.
-type fakeMember struct {
+// expiryFakeMember implements Leader and Deadlines. Its cluster time starts at 0.
+type expiryFakeMember struct {
 	began     time.Time
 	term      kv.Term
 	isLeader  bool
@@ -34,20 +31,20 @@ type fakeMember struct {
 	recordedTime kv.Time         // by the last one of them
 }
 
-func (m *fakeMember) Leading() (kv.Term, time.Duration, bool) {
+func (m *expiryFakeMember) Leading() (kv.Term, time.Duration, bool) {
 	return m.term, time.Since(m.began), m.isLeader
 }
 
-func (m *fakeMember) ClusterTime() kv.Time { return kv.Time(time.Since(m.began).Milliseconds()) }
+func (m *expiryFakeMember) ClusterTime() kv.Time { return kv.Time(time.Since(m.began).Milliseconds()) }
 
-func (m *fakeMember) NextDeadline() kv.Time {
+func (m *expiryFakeMember) NextDeadline() kv.Time {
 	if len(m.deadlines) == 0 {
 		return math.MaxInt64
 	}
 	return slices.Min(m.deadlines)
 }
 
-func (m *fakeMember) Expiry(term kv.Term, now kv.Time, max int) ([]byte, bool) {
+func (m *expiryFakeMember) Expiry(term kv.Term, now kv.Time, max int) ([]byte, bool) {
 	due := 0
 	for _, at := range m.deadlines {
 		if at <= now {
@@ -61,14 +58,14 @@ func (m *fakeMember) Expiry(term kv.Term, now kv.Time, max int) ([]byte, bool) {
 	return fmt.Appendf(nil, "term %d: expire %d", term, n), due > n
 }
 
-func (m *fakeMember) TimeCommand(term kv.Term, since kv.Time) []byte {
+func (m *expiryFakeMember) TimeCommand(term kv.Term, since kv.Time) []byte {
 	if len(m.deadlines) == 0 || m.recordedTime > since {
 		return nil
 	}
 	return fmt.Appendf(nil, "term %d: time", term)
 }
 
-func (m *fakeMember) ProposeAsLeader(_ context.Context, term kv.Term, command []byte) (any, error) {
+func (m *expiryFakeMember) ProposeAsLeader(_ context.Context, term kv.Term, command []byte) (any, error) {
 	if string(command) == fmt.Sprintf("term %d: time", term) {
 		m.timeCommands, m.recordedTime = m.timeCommands+1, m.ClusterTime()
 		return nil, m.err
@@ -88,34 +85,34 @@ func (m *fakeMember) ProposeAsLeader(_ context.Context, term kv.Term, command []
 }
 
 // run runs a Scheduler for d of virtual time.
-func run(t *testing.T, m *fakeMember, d time.Duration) {
+func run(t *testing.T, m *expiryFakeMember, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
-	if err := New(Config{Leader: m, Deadlines: m}).Run(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if err := expiry.New(expiry.Config{Leader: m, Deadlines: m}).Run(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("Run: error is %v, want %v", err, context.DeadlineExceeded)
 	}
 }
 
-func TestRun(t *testing.T) {
+func TestExpiryRun(t *testing.T) {
 	for name, test := range map[string]struct {
-		member   fakeMember
+		member   expiryFakeMember
 		proposed []string
 		expired  []time.Duration
 	}{
 		"deadlines": {
-			fakeMember{term: 3, isLeader: true, deadlines: []kv.Time{1500, 1500, 4321}},
+			expiryFakeMember{term: 3, isLeader: true, deadlines: []kv.Time{1500, 1500, 4321}},
 			[]string{"term 3: expire 2", "term 3: expire 1"}, []time.Duration{1500 * time.Millisecond, 4321 * time.Millisecond},
 		},
 		"deadline before the end of the initial delay": {
-			fakeMember{term: 9, isLeader: true, deadlines: []kv.Time{1}},
+			expiryFakeMember{term: 9, isLeader: true, deadlines: []kv.Time{1}},
 			[]string{"term 9: expire 1"}, []time.Duration{time.Second},
 		},
 		"more than one batch": {
-			fakeMember{term: 1, isLeader: true, deadlines: make([]kv.Time, 2500)},
+			expiryFakeMember{term: 1, isLeader: true, deadlines: make([]kv.Time, 2500)},
 			[]string{"term 1: expire 1000", "term 1: expire 1000", "term 1: expire 500"}, []time.Duration{time.Second, time.Second, time.Second},
 		},
-		"follower": {fakeMember{deadlines: []kv.Time{1}}, nil, nil},
+		"follower": {expiryFakeMember{deadlines: []kv.Time{1}}, nil, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -136,7 +133,7 @@ func TestRun(t *testing.T) {
 // The cluster time is recorded every second, but only while there are deadlines.
 func TestTimeIsRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &fakeMember{began: time.Now(), term: 1, isLeader: true, deadlines: []kv.Time{30_500}}
+		m := &expiryFakeMember{began: time.Now(), term: 1, isLeader: true, deadlines: []kv.Time{30_500}}
 		run(t, m, 30*time.Second)
 		if m.timeCommands < 28 || m.timeCommands > 30 {
 			t.Errorf("the time was recorded %d times in 30s, want 28 to 30", m.timeCommands)
@@ -159,7 +156,7 @@ func TestTimeIsRecorded(t *testing.T) {
 // A failed proposal is repeated after Config.Interval.
 func TestFailedProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &fakeMember{began: time.Now(), term: 1, isLeader: true, deadlines: []kv.Time{1}, err: kv.ErrNotLeader}
+		m := &expiryFakeMember{began: time.Now(), term: 1, isLeader: true, deadlines: []kv.Time{1}, err: kv.ErrNotLeader}
 		run(t, m, 1950*time.Millisecond)
 		if len(m.proposed) != 10 {
 			t.Errorf("%d proposals in 950ms, want 10", len(m.proposed))
@@ -171,11 +168,11 @@ func TestRepeatedFailureIsAWarning(t *testing.T) {
 	for duration, want := range map[time.Duration]int{1500 * time.Millisecond: 0, 30 * time.Second: 1, 90 * time.Second: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			m := &fakeMember{began: time.Now(), term: 1, isLeader: true, deadlines: []kv.Time{1}, err: kv.ErrRequestTooLarge}
+			m := &expiryFakeMember{began: time.Now(), term: 1, isLeader: true, deadlines: []kv.Time{1}, err: kv.ErrRequestTooLarge}
 			tracker := attempts.New(slog.New(slog.NewTextHandler(&log, nil)))
 			ctx, cancel := context.WithTimeout(attempts.NewContext(t.Context(), tracker), duration)
 			defer cancel()
-			_ = New(Config{Leader: m, Deadlines: m}).Run(ctx) // the error of ctx
+			_ = expiry.New(expiry.Config{Leader: m, Deadlines: m}).Run(ctx) // the error of ctx
 			if got := strings.Count(log.String(), "level=WARN"); got != want {
 				t.Errorf("%d warnings in %v, want %d", got, duration, want)
 			}

@@ -1,4 +1,4 @@
-package textfile_test
+package text_test
 
 import (
 	"encoding/binary"
@@ -32,7 +32,7 @@ func variants(text string) map[string][]byte {
 	}
 }
 
-func TestLines(t *testing.T) {
+func TestTextFileLines(t *testing.T) {
 	const text = "# the members\n\n 10.0.0.1:2380 \n\t# old: 10.0.0.9\na # b\n"
 	for name, data := range variants(text) {
 		if got, want := textfile.Lines(data), []string{"10.0.0.1:2380", "a # b"}; !slices.Equal(got, want) {

@@ -1,4 +1,4 @@
-package keymirror
+package keys_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -61,7 +62,7 @@ func withViews(t *testing.T, level kv.ReadLevel, test func(t *testing.T, s *faul
 		defer cancel()
 		s := &faulty{Model: kvtest.NewModel(kv.Limits{})}
 		put(t, s, "1", "p/a", "other")
-		next, stop := iter.Pull2(Views(ctx, s, "p/", Prefix("p/", level)))
+		next, stop := iter.Pull2(keymirror.Views(ctx, s, "p/", keymirror.Prefix("p/", level)))
 		defer stop()
 		expect := func(changed int, a string) {
 			t.Helper()

@@ -1,4 +1,4 @@
-package lockpb_test
+package etcdapi_test
 
 import (
 	"testing"
@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 )
 
-// TestRoutes checks the gateway paths, which are options of the methods.
-func TestRoutes(t *testing.T) {
+// TestLockSchemaRoutes checks the gateway paths, which are options of the methods.
+func TestLockSchemaRoutes(t *testing.T) {
 	s := lockpb.New()
 	for method, want := range map[protoreflect.MethodDescriptor]string{
 		s.Lock.Methods().ByName("Unlock"): "/v3/lock/unlock", s.Election.Methods().ByName("Observe"): "/v3/election/observe",
@@ -22,9 +22,9 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-// TestUnregistered checks that the types are not in the global registry: a
+// TestLockSchemaUnregistered checks that the types are not in the global registry: a
 // program that also links etcd's types would panic.
-func TestUnregistered(t *testing.T) {
+func TestLockSchemaUnregistered(t *testing.T) {
 	s := lockpb.New()
 	for _, d := range []protoreflect.ServiceDescriptor{s.Lock, s.Election} {
 		if _, err := protoregistry.GlobalFiles.FindDescriptorByName(d.FullName()); err == nil {
@@ -45,7 +45,7 @@ func TestUnregistered(t *testing.T) {
 	}
 }
 
-func TestMessage(t *testing.T) {
+func TestLockSchemaMessage(t *testing.T) {
 	m := lockpb.New().Election.Methods().ByName("Proclaim").Input()
 	key := lockpb.NewMessage(m.Fields().ByName("leader").Message()).With("rev", int64(7)).With("key", []byte("k"))
 	text, err := proto.MarshalOptions{Deterministic: true}.Marshal(lockpb.NewMessage(m).With("leader", key).With("value", []byte("v")).Interface())

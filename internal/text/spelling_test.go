@@ -1,8 +1,12 @@
-package spelling
+package text_test
 
-import "testing"
+import (
+	"testing"
 
-func TestDistance(t *testing.T) {
+	"github.com/concord-kv/concord/internal/text/spelling"
+)
+
+func TestSpellingDistance(t *testing.T) {
 	for _, c := range []struct {
 		a, b string
 		want int
@@ -10,7 +14,7 @@ func TestDistance(t *testing.T) {
 		{"", "", 0}, {"abc", "", 3}, {"", "ab", 2}, {"prefix", "prefix", 0}, {"prefix", "prefx", 1},
 		{"limit", "limti", 2}, {"kitten", "sitting", 3}, {"rev", "xrev", 1},
 	} {
-		if got := Distance(c.a, c.b); got != c.want {
+		if got := spelling.Distance(c.a, c.b); got != c.want {
 			t.Errorf("Distance(%q, %q) = %d, want %d", c.a, c.b, got, c.want)
 		}
 	}
