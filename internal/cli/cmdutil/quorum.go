@@ -16,8 +16,8 @@ import (
 const (
 	// quorumTimeout limits the read that shows whether the cluster has a quorum. It is longer than an election.
 	quorumTimeout = 4 * time.Second
-	// secondReadAfter is how long a quorum check waits for its read before it sends a second one. The first read may be stuck at a
-	// member that has no leader. The second can succeed if a watch has meanwhile made the client switch to a healthy member.
+	// secondReadAfter is how long a quorum check waits before it sends its read again. By then, the client may have switched from a
+	// member without a leader to a healthy one.
 	secondReadAfter = quorumTimeout - time.Second
 	// quorumInterval is the time between two quorum checks of a command that watches keys.
 	quorumInterval = 3 * time.Second

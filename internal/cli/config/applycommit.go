@@ -60,10 +60,8 @@ func isTooLarge(err error) bool {
 	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
 }
 
-// commitChecked writes the schema-validated changes of 'concord apply'. The write is conditional: if another client has changed the
-// validated keys, commitChecked validates again and retries.
-//
-// If these keys keep changing, or are too many for one transaction, it writes without that condition and prints a note.
+// commitChecked commits the changes of 'concord apply'. If another client has written related keys since the schema check, it repeats
+// the check and retries.
 func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (revision kv.Revision, err error) {
@@ -85,6 +83,7 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 		case isTooLarge(err):
 			reason = "it has too many keys"
 		}
+		// As a last resort, commit without requiring that the related keys are unchanged.
 		if reason == "" || !p.DropDependence() {
 			return revision, err
 		}

@@ -14,8 +14,7 @@ import (
 // schemaKeyLevel is the feature level from which a transaction can change a schema.
 const schemaKeyLevel = 4
 
-// loadSchema reads and compiles the file of --schema. If the prefix already has a schema, the new one inherits its settings, such as
-// whether it is strict. Otherwise the new schema is strict.
+// loadSchema reads and compiles the --schema file. If the prefix already has a schema, the new one inherits its options.
 func (o *applyOptions) loadSchema(ctx context.Context, env *cmdutil.Env, c *client.Client) error {
 	if o.schemaFile == "" {
 		return nil
@@ -40,12 +39,12 @@ func (o *applyOptions) loadSchema(ctx context.Context, env *cmdutil.Env, c *clie
 	return err
 }
 
-// prepareSchema ensures that 'concord undo' can later restore the current schema. An undo restores keys, so the schema must have a copy
-// in a key; see package schemakey. If that copy is missing, prepareSchema sets the unchanged schema again, which creates the copy.
+// prepareSchema makes sure that 'concord undo' can later restore the current schema.
 func (o *applyOptions) prepareSchema(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	if !p.SchemaLacksKey {
 		return nil
 	}
+	// An undo can restore only keys. Setting the same schema again makes the cluster save it as a key; see package schemakey.
 	if err := c.SetSchema(ctx, *o.oldSchema); err != nil {
 		return fmt.Errorf("record the old schema: %w", err)
 	}

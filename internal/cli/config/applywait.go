@@ -29,8 +29,7 @@ type rollout struct {
 	// readers lists the applications that read the configuration. It is fetched just before the change is written, and updated
 	// afterwards. An application that disappears stays in the list, because the change may have made it exit.
 	readers []seenReader
-	// unproven is true if an application selected by --undo-if has not accepted the previous configuration. An undo would then return
-	// to a configuration that may not work either.
+	// unproven is true if an undo may not help: an application selected by --undo-if has not accepted the old configuration.
 	unproven bool
 }
 
@@ -61,9 +60,6 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 
 // startRollout finds the applications that must accept the new configuration. Call it before writing that configuration. It returns nil
 // without --wait.
-//
-// With --undo-if, it first waits until the applications that this flag selects have accepted or rejected the current configuration,
-// because an undo would return to it.
 func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
 	if o.wait == 0 {
 		return nil, nil
@@ -74,6 +70,7 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
+	// --undo-if may return to the current configuration. So first wait until the applications have accepted or rejected it.
 	behind := func(reader seenReader) bool {
 		return !reader.gone && r.selects(reader) && p.AwaitsJudgement(&reader.ConfigReader)
 	}
@@ -85,8 +82,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	// Wait briefly if an application has not accepted the previous change of these keys. Another client may be about to undo that
-	// change, and our write would make the undo fail.
+	// The previous change was not accepted, so the client that made it may be about to undo it. Wait briefly, because our write would
+	// make that undo fail.
 	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
@@ -138,8 +135,7 @@ type verdicts struct {
 	untested []string
 }
 
-// addRunning records how a running application has reacted to a configuration change of the given keys. For each key that it reads, the
-// application either uses the value or overrides it. If it uses at least one value, it counts as having accepted the change.
+// addRunning records which of the given keys a running application uses, and which it overrides with other values.
 func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revision) {
 	overridden := report.Overridden(&reader.ConfigReader)
 	usesAny := false
@@ -153,6 +149,7 @@ func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revisio
 			usesAny = true
 		}
 	}
+	// An application has accepted the change if it runs with at least one of the values.
 	if usesAny {
 		v.accepted++
 	}
@@ -165,14 +162,14 @@ func (v *verdicts) final() bool {
 	return decided || v.undo
 }
 
-// judgePlan determines which applications have accepted or rejected the configuration change p. Only applications that read a changed
-// key count, because the health of the others says nothing about the change. If p has changed nothing, the readers of any key in p
-// count.
+// judgePlan determines which applications have accepted or rejected a configuration change.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
+	// If nothing has changed, check every application that reads this configuration.
 	if len(changed) == 0 {
 		return r.judge(unchanged, written) // a default that is always overridden must not fail each run of a pipeline
 	}
+	// Only applications that read a changed key can tell whether the change works.
 	v := r.judge(changed, written)
 	v.untested = slices.DeleteFunc(slices.Sorted(maps.Keys(v.overridden)), func(key string) bool { return v.used[key] })
 	return v
@@ -209,8 +206,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// Trust reader.Revision, the accepted revision, only if the application reports no rejection. A rejection at a lower revision
-		// shows that the accepted revision is left over from an earlier cluster.
+		// If the application still rejects an older revision, do not trust reader.Revision. That number is then left over from an
+		// earlier cluster.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.addRunning(&reader, versions)
 			continue

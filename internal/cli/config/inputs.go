@@ -56,9 +56,6 @@ func (in *inputs) selectors() (all []configfile.Selector) {
 }
 
 // read merges all configuration inputs. It fails if all of them are empty.
-//
-// An input can be empty because the command that generates it has failed. So even one empty input is an error if it is a pipe, or if
-// --prune is set.
 func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error) {
 	if err := in.check(); err != nil {
 		return nil, err
@@ -87,6 +84,7 @@ func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error
 		if values > 0 {
 			continue
 		}
+		// An empty input can mean that the command that generates it has failed. That is likely for a pipe, and dangerous with --prune.
 		if len(documents) == 0 && len(in.files) > 1 && (prune || isPipe(path)) {
 			return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
 				"Check the command that writes this input. If the layer is meant to be empty, write a comment into its file.")
@@ -145,9 +143,7 @@ func (in *inputs) selectDocuments(
 		"Nothing was written. --document base selects those without a profile; add others with --document NAME=VALUE or --document NUMBER.")
 }
 
-// warnOfSelection warns if --document picks different documents from a multi-document file than the Spring framework would. There are
-// three cases. A selected document belongs to another Spring profile. A document without a profile is not selected. Or a document has a
-// profile expression, such as "prod | qa".
+// warnOfSelection warns if --document picks other documents from a multi-document file than Spring Boot would.
 func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selected []configfile.Document) {
 	used := map[int]bool{} // by line
 	for _, d := range selected {
@@ -161,6 +157,7 @@ func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selecte
 		for _, s := range in.documents {
 			named, matches = append(named, configfile.Selector(s).Named(d)...), matches || configfile.Selector(s).Matches(d)
 		}
+		// Look for a Spring profile expression such as "prod | qa", which --document does not evaluate.
 		switch i := slices.IndexFunc(named, func(e configfile.Entry) bool { return strings.ContainsAny(string(e.Value), "!&|") }); {
 		case len(all) == 1 && len(named) > 0 && !matches:
 			fmt.Fprintf(std.Err, "warning: %s: %s: this document is used although it contains %q, because the file has no other\n",

@@ -196,10 +196,9 @@ type runner struct {
 
 	// entries is the configuration with which the child process runs.
 	entries []configfile.Entry
-	// These fields say which configuration to use if the child process fails with the current one. The field "previous" holds the
-	// preceding configuration, or nil. mayUseCache allows the configuration in the cache file instead; it is true only for the child's
-	// first start.
-	previous    []configfile.Entry
+	// This is the configuration to return to if the child process fails, or nil.
+	previous []configfile.Entry
+	// mayUseCache allows falling back to the cache file if the child process fails. It is true only for the child's first start.
 	mayUseCache bool
 	// These fields hold the last configuration with which the child process has failed, and the resulting error.
 	failed   map[string]string
@@ -294,15 +293,16 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	return env, nil
 }
 
-// prepareFiles handles new configuration files (--files) while the child process is still running. With --signal, it installs the files
-// now. Otherwise it only checks that they fit on the disk, so that the child is not restarted in vain.
+// prepareFiles prepares a change of the --files directory while the child process is still running.
 func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) error {
 	switch {
 	case r.files == "":
 		return nil
 	case r.signal != "":
+		// The child process will get a signal instead of a restart, so install the files now.
 		return r.dir.Switch(entries, revision)
 	}
+	// Do not restart the child process for files that would not fit on the disk.
 	return r.dir.CheckSpace(entries)
 }
 

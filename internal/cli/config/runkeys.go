@@ -73,9 +73,8 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 	return entries, err
 }
 
-// findOverridden returns the keys whose values were lost when the configuration layers were merged. The child process does not receive
-// these values. A key does not count if a later layer has the same value. The last argument maps each Entry.Source to its key in the
-// store.
+// findOverridden returns the keys whose values the child process does not receive, because a later --prefix overrides them. The map
+// argument is indexed by Entry.Source.
 func (r *runner) findOverridden(all []configfile.Layer, merged []configfile.Entry, stored map[string]kv.KeyValue) (keys []kv.KeyValue) {
 	received := r.received(merged)
 	for _, layer := range all {

@@ -64,8 +64,8 @@ func (r *runner) run(ctx context.Context) error {
 		if err == nil {
 			again, err = r.runOnce(ctx, env)
 		} else {
-			// The configuration files for the child process could not be written, perhaps because the disk is full. Fall back to the
-			// old configuration. Retry the new one only once, because each attempt restarts the child.
+			// Writing the files has failed, perhaps because the disk is full. Retry the same values only once, because each attempt
+			// restarts the child process.
 			if values := r.received(r.entries); !maps.Equal(values, unwritten) {
 				unwritten = values
 				r.keys.SetChanged()

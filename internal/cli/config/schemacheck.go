@@ -153,8 +153,7 @@ func cannotAsk(err error) bool {
 	return errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
 }
 
-// violations predicts how the keys would violate the given schema after 'concord apply'. Existing violations in keys that the command
-// does not manage are only warnings, unless the schema is strict.
+// violations predicts how the keys would violate the given schema after 'concord apply'.
 func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Violation, err error) {
 	prefix := stored.Prefix
 	if stored.Document == "" {
@@ -174,6 +173,8 @@ func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Vi
 	} else if err != nil {
 		return nil, err
 	}
+	// Existing violations in unrelated keys are only warnings. With Schema.Strict they remain errors, because the cluster then
+	// validates the whole prefix on each write.
 	tolerated := map[kv.Violation]bool{}
 	for _, v := range s.violations(keyschema.Document{Keys: values}) {
 		_, exists := values[v.Key[len(prefix):]]

@@ -231,12 +231,11 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 	return r.reloadAndSave(ctx)
 }
 
-// update renders the template with keys from the cluster, and writes the output file. If this fails at startup, it uses the cached keys
-// instead.
-//
-// "rejected" is true if the cluster's keys were rendered, but the --check command or the file write failed.
+// update renders the template with keys from the cluster, and writes the output file. The boolean result is true if the --check command
+// or the file write failed for these keys.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
+	// Only at startup may the cached keys be used after a failure.
 	fallback := r.cache
 	if r.started {
 		fallback = nil

@@ -90,8 +90,8 @@ func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess
 	return childprocess.Run(h.lock.Context(), cmd, o)
 }
 
-// awaitLoss waits up to a second for the lock's context to be canceled, but only if the lease's deadline has passed. Call it before
-// checking whether the lock was lost. After this process was suspended, the context can still be active although the lease has expired.
+// awaitLoss gives the lock up to a second to notice that its lease has expired, for example after this process was suspended. Call it
+// before checking whether the lock was lost.
 func (h *holder) awaitLoss() {
 	if time.Now().After(h.lock.Lease().Deadline()) {
 		select {

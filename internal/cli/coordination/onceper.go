@@ -30,11 +30,10 @@ func newOncePerSchedule(name string, period time.Duration) oncePerSchedule {
 	return oncePerSchedule{name + lockkey.LastRun, name, period}
 }
 
-// lastRun records when a command with --once-per last ran. It is stored in schedule.key.
-//
-// The times come from the local clock of the machine that ran the command. Cron uses that clock too, so a job for 03:00 records 03:00
-// even if the clock is wrong. Cluster time is unsuitable, because it stops while there is no leader.
+// lastRun records when a command with --once-per last ran. It is stored under oncePerSchedule.key.
 type lastRun struct {
+	// Started comes from the local clock, so that it agrees with cron. The cluster's own clock is unsuitable, because it stops while
+	// there is no leader.
 	Started time.Time `json:"started"`
 	// Period is the start of the --once-per interval to which this run belongs. A run may begin slightly early, so Period can be later
 	// than the field Started.
@@ -78,18 +77,16 @@ func (s oncePerSchedule) isDue(ctx context.Context, store kv.KV) (last lastRun, 
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is how long the user's command may take to start under 'lock --once-per'. The lock holder records the run before it starts
-// the command, and undoes the record if the start fails. Other clients therefore trust the record only after startTime.
+// startTime is how long 'lock --once-per' waits to see whether the command really starts on the machine that holds the lock.
 const startTime = time.Second
 
 // mayBeDue reports whether it is time to run the scheduled command again. The caller need not hold the lock.
-//
-// Another client may have just recorded a run, and will withdraw that record if its command fails to start. So mayBeDue checks twice
-// before it returns false. If the lock is held, it waits briefly in between.
 func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
 	}
+	// Another client may have just recorded a run, and will undo that if its command fails to start. Give it time to do so, and check
+	// again.
 	holders, err := store.Range(ctx, kv.Range{Key: []byte(s.lock + "/"), End: kv.Prefix([]byte(s.lock + "/")), CountOnly: true})
 	if err != nil {
 		return last, false, err
@@ -100,9 +97,10 @@ func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last las
 	return s.isDue(ctx, store)
 }
 
-// store records the latest run of a command with --once-per. The record expires when the current --once-per interval ends. Otherwise a
-// machine with a wrong clock could record a time far in the future, and block all runs until then.
+// store saves in the cluster when the --once-per command last ran.
 func (s oncePerSchedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
+	// Let the key expire at the end of the period. Without a TTL, a machine whose clock is a year ahead would block all runs for a
+	// year.
 	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
 		_, err = kv.Delete(ctx, fenced, s.key)
 	} else {
@@ -112,9 +110,7 @@ func (s oncePerSchedule) store(ctx context.Context, fenced kv.KV, run lastRun) (
 	return s.explain(err)
 }
 
-// acquireWhileDue waits for the lock of 'concord lock --once-per'. It stops waiting as soon as another machine has started the user's
-// command in the current period. Otherwise, if that run lasted into the next period, this machine would start a second run right after
-// it.
+// acquireWhileDue waits for the lock, but gives up once another machine has started the command in this --once-per period.
 func (s oncePerSchedule) acquireWhileDue(
 	ctx context.Context, store kv.Store, acquire func(context.Context) error,
 ) (last lastRun, due bool, err error) {
@@ -125,6 +121,7 @@ func (s oncePerSchedule) acquireWhileDue(
 		for retry.Sleep(waiting, min(startTime, s.period/10)) {
 			// Errors are ignored here, because the call of acquire below reports them.
 			if run, stillDue, err := s.mayBeDue(waiting, store); err == nil && !stillDue {
+				// Stop waiting. If the other machine held the lock into the next period, the command would run twice in a row.
 				last, due = run, false
 				cancel()
 			}
@@ -163,10 +160,11 @@ func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan oncePerSchedule,
 	return err
 }
 
-// recordAndRun runs the user's command for --once-per. It stores the start time in the cluster first, so that a crash cannot cause a
-// second run in this period. If the command fails to start, the previous start time is restored, so that another machine can try.
+// recordAndRun stores the start time of the user's command in the cluster, and then runs the command. In this order, a crash cannot
+// cause a second run in the same --once-per period.
 func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan oncePerSchedule, last lastRun, program []string) error {
 	uninterrupted := context.WithoutCancel(ctx)
+	// If the command fails to start, restore the previous start time, so that another machine can try.
 	h.notStarted = func() {
 		limited, cancel := context.WithTimeout(uninterrupted, releaseTimeout)
 		defer cancel()

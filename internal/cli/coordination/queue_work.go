@@ -67,8 +67,7 @@ type worker struct {
 	// This context is canceled by a signal or by stop(). After that, the worker starts no child process for further jobs.
 	stopping context.Context
 	stop     context.CancelFunc
-	// endWork cancels the context of [coord.Queue.Work]. The interrupted job does not count as a failed attempt, and the worker waits
-	// only briefly for the cluster.
+	// endWork interrupts [coord.Queue.Work], which then returns quickly. The current job does not count as failed.
 	endWork context.CancelFunc
 	lastJob atomic.Pointer[coord.Job]
 	emptied atomic.Bool // --until-empty has stopped the worker

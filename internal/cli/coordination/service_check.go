@@ -76,8 +76,8 @@ func (o *checkOptions) parse() (*service.Check, error) {
 	return nil, nil
 }
 
-// maxCheckFile is the maximum size of a file with a value for a health check. It exceeds service.MaxValue, because the file can be in
-// UTF-16, or contain other text around a certificate.
+// maxCheckFile limits the size of a file that a --check-* flag names. It leaves extra room for UTF-16, and for text around a
+// certificate.
 const maxCheckFile = 8 * service.MaxValue
 
 func readCheckFile(flag, path string) (string, error) {

@@ -174,8 +174,7 @@ type serviceProcess struct {
 	announced string
 }
 
-// run runs the user's program, unless ctx is already canceled. Once started, the program keeps running even if ctx is canceled. The
-// reason is that SIGHUP can cancel ctx, and many programs must survive this signal.
+// run runs the user's program, unless ctx is already canceled.
 func (s *serviceProcess) run(ctx context.Context, program []string, drain time.Duration) error {
 	cmd := s.command(program) // before keepRegistered, which can change the instance
 	s.announced = s.instance.HostPort()
@@ -183,11 +182,12 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	if err != nil {
 		return err
 	}
+	// Canceling ctx must not stop the program: SIGHUP can cancel ctx, and many programs must survive that signal.
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
-	// Test whether another process already listens on the service's port. If so, keepRegistered delays the registration. If port checks
-	// are disabled, always delay it.
+	// The registration must wait if another process already listens on the service's port. If port checks are disabled, assume that one
+	// does.
 	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
@@ -246,13 +246,11 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-// listensElsewhere reports whether the child process listens only on an outdated address, and so can never be registered. That address
-// is s.announced, which the child received at its start.
-//
-// Test the outdated address before the current one. Otherwise a child that starts listening on both between the two tests would cause a
-// false alarm.
+// listensElsewhere reports whether the service's address has changed, but the child process listens only on the old one. The service
+// can then never be registered.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
+	// Test the old address first. In the other order, a child that opens both addresses between the tests would cause a false alarm.
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
 }
 
@@ -273,8 +271,8 @@ const (
 	// to bind the port, and exits within this time. Registering it at once would overwrite the registration of the process that owns
 	// the port.
 	bindTime = 500 * time.Millisecond
-	// takeoverTime limits the wait for another process that is still registered with the same instance ID and port. If our child
-	// process is still running after this time, both processes are assumed to share the port, and the registration proceeds.
+	// takeoverTime is how long to wait for another process to give up the same service instance ID and port. After that, we assume that
+	// the port is shared, and register anyway.
 	takeoverTime = 10 * time.Second
 	// registerGrace is how long a running registration request may continue after this command was told to stop.
 	registerGrace = 5 * time.Second

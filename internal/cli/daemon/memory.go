@@ -40,11 +40,11 @@ func TuneRuntime() {
 }
 
 const (
-	// heapLimitInterval is the normal time between two updates of Go's heap limit. If the stored data could use up the remaining memory
-	// sooner, the time shrinks, down to minHeapLimitInterval. The data is assumed to grow by at most maxStateGrowth bytes per second.
+	// heapLimitInterval is the time between two updates of Go's heap limit. It shrinks to minHeapLimitInterval as memory runs out.
 	heapLimitInterval    = time.Second
 	minHeapLimitInterval = 10 * time.Millisecond
-	maxStateGrowth       = 1 << 30
+	// maxStateGrowth is the fastest expected growth of the stored data, in bytes per second.
+	maxStateGrowth = 1 << 30
 	// The heap limit is at least 1/minHeapShare of the memory limit. With a smaller heap, garbage
 	// collection would use most of the CPU time.
 	minHeapShare = 8
@@ -80,11 +80,12 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	}
 }
 
-// limitHeapForStart limits the Go heap while a member starts, to leave memory for the stored data. The size of that data is unknown
-// until the member has read its snapshot and log, so it is assumed to be 5/6 of limit. Call end when the start is complete.
+// limitHeapForStart limits the Go heap while a member starts, to leave memory for the stored data. Call the returned function when the
+// member has started.
 func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var adjusting sync.WaitGroup
+	// The size of the data is unknown until the snapshot and the log are read. Assume 5/6 of the memory limit.
 	adjusting.Go(func() { AdjustHeapLimit(ctx, limit, func() int64 { return limit - limit/6 }) })
 	return func() {
 		cancel()
@@ -92,8 +93,8 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	}
 }
 
-// nextHeapLimit returns how long to wait before the Go heap limit is updated again. A smaller margin gives a shorter wait. margin is
-// the number of bytes by which the memory use can grow until it reaches 125% of the member's memory limit.
+// nextHeapLimit returns how long to wait before updating Go's heap limit again. margin is the number of bytes that the process may
+// still allocate. A smaller margin gives a shorter wait.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }
@@ -110,13 +111,13 @@ func runtimeBytes() int64 {
 // costly, because each collection shrinks the stacks of idle goroutines, which must then grow again.
 const minGarbage = 30 << 20
 
-// gcPercentFor returns the lowest GOGC value that keeps garbage collection cheap. The value rises with the scan work and the allocation
-// rate. One collection per second is acceptable.
-//
-// The arguments are in bytes. inUse is the heap in use. scanned is the part that the collector must scan, without large response
-// buffers. allocated is the amount allocated in the last second.
+// gcPercentFor returns the lowest GOGC value that keeps garbage collection cheap. Its arguments are, in bytes:
+//   - the heap in use
+//   - the part of the heap that the collector must scan, which excludes large response buffers
+//   - the allocations of the last second
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
+		// The more there is to scan, the more garbage may pile up between collections. One collection per second is acceptable.
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {
 			return int(percent)
 		}

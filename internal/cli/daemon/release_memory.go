@@ -41,9 +41,9 @@ func ReleaseIdleMemory(ctx context.Context) {
 // at the previous check. atLastEnd is its value at the end of the last busy period.
 type idleDetector struct{ atLastCall, atLastEnd uint64 }
 
-// loadEnded reports whether the process has become idle after it has allocated a lot of memory. "A lot" means at least minReleaseBytes,
-// and at least the size of the live heap. The second threshold exists because a larger heap takes longer to collect.
+// loadEnded reports whether the process has become idle after allocating a lot of memory.
 func (d *idleDetector) loadEnded(allocated, live uint64) bool {
+	// A larger live heap takes longer to collect, so it needs more garbage to make a collection worthwhile.
 	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
 	d.atLastCall = allocated
 	if ended {

@@ -16,17 +16,19 @@ const (
 	memberSlack  = time.Millisecond
 )
 
-// IncreaseTimerSlack lets Linux delay thread wake-ups longer, unless the operator has set a slack. This only saves CPU time, so errors
-// are ignored. It may re-exec the program: call it before a command begins.
+// IncreaseTimerSlack saves CPU time by letting Linux fire timers slightly later. It may re-exec the program, so call it before a
+// command begins.
 //
-// With the default slack, Go's monitor thread causes about half of the context switches of a member with few callers, because it wakes
-// every 20 µs during an fsync.
+// Go's monitor thread wakes every 20 µs during an fsync. With the default slack, this causes half of all context switches under light
+// load.
 func IncreaseTimerSlack() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+	// Keep a timer slack that the operator has set.
 	if threadSlack() != defaultSlack {
 		return
 	}
+	// This is only an optimization, so errors are not reported.
 	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(memberSlack), 0)
 	if errno == syscall.ENOTSUP {
 		executeAgainWithSlack()
@@ -57,8 +59,8 @@ func threadSlack() time.Duration {
 	return time.Duration(slack)
 }
 
-// isRunningProgram reports whether the kernel has started this process from the file at path. The first argument of a process can
-// name any other file, and the kernel may have started a dynamic loader instead.
+// isRunningProgram reports whether path is the executable of this process. Even os.Args[0] may not be: the parent process can set it
+// freely, or start the program through a dynamic loader.
 func isRunningProgram(path string) bool {
 	running, err := os.Stat("/proc/self/exe")
 	if err != nil {

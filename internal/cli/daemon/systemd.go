@@ -159,8 +159,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 }
 
-// operatorChecks lists the /readyz checks whose failures only an operator can fix. They do not delay the "ready" notification to
-// systemd, because 'systemctl start' would otherwise never return. A conflict with another cluster does not delay it either.
+// operatorChecks lists the /readyz checks that only an operator can fix. The member tells systemd that it is ready even if they fail,
+// so that 'systemctl start' does not hang.
 var operatorChecks = []string{"memory", "disk_space"}
 
 func failedCheck(err error, names ...string) bool {

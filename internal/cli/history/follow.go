@@ -93,8 +93,7 @@ func (o *followOptions) run(ctx context.Context, env *cmdutil.Env, q kv.HistoryQ
 	if err != nil {
 		return err
 	}
-	// If the position in the history from which to continue is known, ignore --since. Otherwise "--since 1h" would skip records when the
-	// command is restarted after more than an hour.
+	// Ignore --since when resuming from a known position. Otherwise "--since 1h" would skip records after a pause of more than an hour.
 	if at != (history.Position{}) {
 		q.Since = time.Time{}
 	}

@@ -221,10 +221,10 @@ func printReserved(stderr io.Writer, hidden int) {
 	}
 }
 
-// noMatchError returns the error for a history query that found nothing. It is [kv.ErrHistoryGap] if a missing record could have
-// matched, and otherwise NotFound. Permanently deleted records, such as expired ones, count as missing only if the query asks for
-// specific revisions or times.
+// noMatchError returns the error for a history query that found nothing. It is NotFound, or [kv.ErrHistoryGap] if a missing part of the
+// history could contain a match.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
+	// It is normal that old records are deleted for good. They count as missing only if the query names specific revisions or times.
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")
 	switch {

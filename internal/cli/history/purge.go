@@ -92,8 +92,7 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 	return nil
 }
 
-// nothingPurgedHint returns advice for a user whose purge found no values in the recorded history. The advice includes a compaction,
-// because values from before the recording began may still be in memory.
+// nothingPurgedHint returns advice for a user whose purge found nothing to remove from the history.
 func nothingPurgedHint(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end []byte) string {
 	hint := "Check the spelling. 'concord history' lists the changes."
 	if len(end) == 0 {

@@ -23,8 +23,8 @@ func recordHead(r *kv.HistoryRecord) string {
 	return text
 }
 
-// authorText returns the authenticated user, and the unverified author name that the client has sent. That name is quoted, so that
-// it cannot imitate other fields.
+// authorText describes who made a change: the authenticated user, and the name that the client claims to have. The claimed name is
+// quoted, so that it cannot imitate other output.
 func authorText(a *kv.Author) string {
 	user := output.ReplaceUnprintable(a.User)
 	switch {

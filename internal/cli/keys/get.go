@@ -130,11 +130,11 @@ func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) 
 	})
 }
 
-// suggestPrefix adds a hint to the error notFound if the missing key of r is a prefix of existing keys. Finding this out costs another
-// request. If standard error is not a terminal, that request is therefore sent only for a key that ends with a slash.
+// suggestPrefix adds the hint "use --prefix" to notFound if other keys start with the missing key.
 func suggestPrefix(ctx context.Context, std cmdutil.Streams, s kv.KV, r kv.Range, notFound error) error {
 	prefix := string(r.Key)
 	if !strings.HasSuffix(prefix, "/") {
+		// The hint costs an extra request, which would slow down scripts.
 		if !output.IsTerminal(std.Err) {
 			return notFound
 		}

@@ -51,8 +51,7 @@ func undoAddrs(undo func() error, cause error) error {
 	return fmt.Errorf("the new addresses were not saved: %w", cause)
 }
 
-// checkChangedAddrs checks that the member can listen on the new --client-addr and --peer-addr. A member that runs as a systemd service
-// may still occupy its old ports. If such a member keeps a port, only the host part of the address is tested.
+// checkChangedAddrs checks that the member can listen on the new --client-addr and --peer-addr.
 func (m *machine) checkChangedAddrs(saved map[string]string) error {
 	for flag, standard := range map[string]string{"client-addr": defaultClientAddr, "peer-addr": settings.DefaultPeerAddr} {
 		if !m.flags.Changed(flag) {
@@ -60,6 +59,7 @@ func (m *machine) checkChangedAddrs(saved map[string]string) error {
 		}
 		addr := m.flagText(flag)
 		if host, port, _ := net.SplitHostPort(addr); m.Service && port == portOf(cmp.Or(saved[flag], standard)) {
+			// The member's systemd service may still be listening on this port, so test only the host.
 			addr = net.JoinHostPort(host, "0")
 		}
 		l, err := listen("--"+flag, addr)

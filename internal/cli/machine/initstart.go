@@ -90,14 +90,14 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, r request
 	return state, nil
 }
 
-// firstKeys returns the cluster secret and the certificate authority for a new cluster. Normally it generates them. If the boolean
-// argument is true, it reads the files that the operator has copied into the keys directory.
+// firstKeys returns the cluster secret and the certificate authority for a new cluster.
 func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	if err := profile.CheckName(cluster); err != nil || len(cluster) > maxClusterName {
 		return setup.Keys{}, clierr.Usagef("invalid value %q for --cluster: use at most %d letters, digits and dashes",
 			cluster, maxClusterName)
 	}
 	if saved {
+		// The operator has copied existing keys into the keys directory.
 		return m.ReadKeys()
 	}
 	return setup.NewKeys(cluster, 1)
@@ -171,10 +171,9 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// Try two names for the machine's token: "machine-NAME", then "machine-NAME-ID", because a restored backup may already use the
-	// first. This cannot create two tokens, because both attempts use the same token ID. For an existing ID, CreateToken only records
-	// which machine owns the token.
+	// A restored backup may already use the first token name, so also try a unique one.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
+		// This cannot create two tokens. If the ID already exists, CreateToken only records which machine owns the token.
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {
 			return err

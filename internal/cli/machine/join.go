@@ -145,9 +145,9 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		}
 		return ctx.Err()
 	}
-	// Update only the setting "join", so that the operator's edits to other settings survive. Also carry over the saved values of
-	// "cluster", "name" and "data-dir", because checkFlags needs them when an interrupted 'concord join' is repeated.
+	// Update only the setting "join", so that the operator's edits to other settings survive.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
+	// checkFlags needs these settings if 'concord join' is interrupted and then run again.
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {
 			pending.Settings = pending.Settings.Set(name, saved[name])
@@ -156,8 +156,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	return m.saveKeys(state, pending, token)
 }
 
-// redeem sends the join request, which consumes one use of the join token. It returns the cluster's response, and the keys, settings and
-// profile data that must be written to the new member's files.
+// redeem spends one use of the join token to join the cluster. It returns the cluster's response, and the data to save on this machine.
 func (m *machine) redeem(ctx context.Context, p *plan, token *invitation.Token) (*setup.Joined, *setup.Pending, error) {
 	rootToken := kv.NewSecretToken()
 	joiner := setup.Joiner{

@@ -43,14 +43,14 @@ func (m *machine) copyAdvice(state *setup.State) string {
 		dataDir, m.SettingsFile(), m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster))
 }
 
-// checkNoCopy returns an error if this machine is a clone of a member's machine. refusal is the error with which the cluster has
-// rejected this machine's join request. If it says that the member already exists, but no member runs here, the original must be
-// running elsewhere.
+// checkNoCopy returns an error if this machine is a clone of a member's machine. Pass the error with which the cluster refused the join
+// request.
 func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	name := m.savedSettings(state)["name"]
 	if !errors.Is(refusal, kv.ErrMemberExists) || backup.InUse(m.DataDir(m.savedDataDir(state), state.Cluster, name)) {
 		return nil
 	}
+	// The cluster already has this member, but it is not running here. So it must be running on another machine.
 	return clierr.WithHint(kv.Errorf(kv.Exists, "the member %s runs on another machine, so this machine is a copy; nothing was changed", name),
 		m.copyAdvice(state))
 }
@@ -78,8 +78,8 @@ func (m *machine) checkStopped(state *setup.State) error {
 		"'"+m.command("cluster status")+"' shows its state; to restart it or to change its addresses, stop it and repeat the command")
 }
 
-// checkRestored keeps a repeated command with --restore from restoring the same backup twice, which would create a second cluster. It
-// returns an error if the data directory is empty again after the first restore.
+// checkRestored returns an error if this machine has already restored the backup, but has since lost the data. Restoring the backup
+// again would create a second cluster.
 func (m *machine) checkRestored(state *setup.State) error {
 	if m.CheckNoData(m.savedDataDir(state)) != nil {
 		return nil

@@ -43,9 +43,8 @@ type started struct {
 // reportFunc prints the result of a command.
 type reportFunc func(context.Context, *started) error
 
-// start writes the member's remaining files, starts the member, and calls report when it is ready. If the member is not a systemd service,
-// start runs it in the foreground until ctx ends. If the member fails to start with changed addresses, start restores the previous
-// addresses in its settings.
+// start writes the member's remaining files and starts the member. It calls report() when the member is ready. Without a systemd
+// service, it blocks until ctx ends.
 func (m *machine) start(ctx context.Context, state *setup.State, report reportFunc) error {
 	edited := state.Phase() == setup.NeedsFiles
 	if edited {
@@ -70,6 +69,7 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 	if !failed || undo == nil {
 		return err
 	}
+	// The member could not start with its new addresses, so restore the old ones.
 	err = undoAddrs(undo, err)
 	if m.Service { // start the service again, because it was stopped to change the addresses
 		_ = setup.StartService(context.WithoutCancel(ctx), false) // err names the cause of a failure
@@ -256,8 +256,8 @@ func (m *started) getsVote(ctx context.Context) bool {
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
 }
 
-// awaitsLinks reports whether all voters respond, but the cluster still reports a reduced fault tolerance. This usually means that a
-// newly promoted voter has not yet tested its connections to the other voters. Learners do not run this test.
+// awaitsLinks reports whether the cluster shows reduced fault tolerance although all voters respond. This is normal just after a
+// learner is promoted, until it has tested its connections to the other voters.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)

@@ -55,8 +55,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Only the saved setup phase decides whether the cluster's data must be created. A missing data directory could also mean a lost
-	// disk, and creating new data would then start a second cluster.
+	// Create the data only if the setup has never done so. A missing data directory is no proof: after a disk loss, new data would
+	// start a second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
@@ -79,9 +79,7 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore updates the cluster ID in the machine's setup state after a restore has changed that ID. It takes the new ID from the
-// join token, but only in two cases. Either the data directory already has that ID, or the machine has no data and has the CA
-// certificate that the token names.
+// followRestore copies the cluster ID from the join token to the setup state, if a restore has changed the ID.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return
@@ -90,6 +88,7 @@ func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	authorities, _ := certs.ParseCertificates(keys.Authorities)
 	sameKeys := slices.ContainsFunc(authorities, func(c *x509.Certificate) bool { return certs.PinOf(c) == certs.Pin(token.Pin) })
 	stored := backup.ClusterOf(m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"]))
+	// Make sure that the token is for our cluster. Compare the ID in the data directory or, if there is no data, the CA certificate.
 	if stored == token.Cluster || stored == 0 && sameKeys {
 		state.ClusterID = token.Cluster.String()
 	}

@@ -189,9 +189,8 @@ func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[s
 	return nil
 }
 
-// formedVariable names the environment variable that tells a pod that the cluster was already created. It keeps a single pod without
-// data from creating a new, empty cluster. This matters after a scale-down to one pod, when only the volumes of the removed pods may
-// have the data.
+// formedVariable names the environment variable that tells a pod that the cluster already exists. Without it, scaling down to one pod
+// with an empty disk would create a new, empty cluster.
 const formedVariable = "POD_CLUSTER_FORMED"
 
 // recordFormation waits until the cluster exists, and records this fact in a Kubernetes ConfigMap. From then on, a pod with an empty

@@ -43,11 +43,9 @@ func get(url string) string {
 	return string(body)
 }
 
-// memberResponds reports whether a member is running at addr. The port may be for clients, health probes or peers.
-//
-// An open port proves nothing, because a sidecar proxy accepts every connection. An empty response to /livez proves nothing either: the
-// pod's [supervisor] sends it, not the member.
+// memberResponds reports whether a member is running at addr, which may be a client, probe or peer address.
 func memberResponds(addr string) bool {
+	// Just connecting would prove nothing, because a sidecar proxy accepts every connection.
 	resp, err := direct.Get("https://" + addr + "/livez")
 	if err == nil {
 		_ = resp.Body.Close() // not needed
@@ -55,6 +53,7 @@ func memberResponds(addr string) bool {
 	_, hasCertificate := errors.AsType[*tls.CertificateVerificationError](err)
 	failure, isNetwork := errors.AsType[*net.OpError](err)
 	sendsAlert := isNetwork && failure.Op == "remote error" // of TLS: the peer port refuses the protocol HTTP
+	// An empty body does not count. The pod's supervisor process sends it while the member is stopped.
 	return err == nil || hasCertificate || sendsAlert || get("http://"+addr+"/livez") != ""
 }
 

@@ -111,9 +111,8 @@ func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 	return nil
 }
 
-// startGeneration starts a restored or recovered cluster, and waits until the other pods have joined it. It first stops this pod's
-// member, to free memory. It then calls create(), which writes the new cluster's data. If create() fails, the member restarts with its
-// old data.
+// startGeneration starts a restored or recovered cluster, and waits until the other pods have joined it. The callback writes the new
+// cluster's data.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
 	if isModeEtcd() {
 		return clierr.Usage(errors.New("this command needs the mode serve"),
@@ -126,6 +125,7 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 	if err := p.checkOthersCanFollow(ctx); err != nil {
 		return err
 	}
+	// Stop this pod's member to free memory. If the new data cannot be written, the member restarts with its old data.
 	if err := whilePaused(ctx, func() error { return p.createGeneration(ctx, create) }); err != nil {
 		return err
 	}

@@ -106,9 +106,6 @@ func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Contex
 }
 
 // obstacle returns why the member must not start yet, or "".
-//
-// A pod without data waits until the Kubernetes headless service resolves, because it needs DNS to find an existing cluster. If the
-// pods run 'concord etcd', only pod 0 of the StatefulSet does so. The others wait for pod 0, which is part of every new cluster.
 func (s *supervisor) obstacle(ctx context.Context) string {
 	generation, _ := readNumber(generationFile) // runMember reports the error
 	switch {
@@ -118,10 +115,12 @@ func (s *supervisor) obstacle(ctx context.Context) string {
 		return "the member is stopped for a restore or recovery"
 	case backup.ClusterOf(dataDir(generation)) != 0:
 	case s.args[0] == "etcd" && s.number > 0:
+		// With 'concord etcd', every new cluster includes pod 0, so wait for that pod.
 		if !memberResponds(s.set + "-0." + s.domain + ":" + probePort) {
 			return "this pod has no data, and waits for the pod " + s.set + "-0"
 		}
 	default:
+		// A pod without data needs the DNS records of the headless service to find an existing cluster.
 		if _, err := net.DefaultResolver.LookupHost(ctx, s.domain); err != nil {
 			return "this pod has no data, and waits until DNS resolves " + s.domain
 		}
@@ -219,9 +218,9 @@ func awaitLock(ctx context.Context, path string) (io.Closer, error) {
 	}
 }
 
-// A pod uses these environment variables to detect outdated cryptographic keys. The first holds the requested version of the keys (Helm
-// value keys.version). The second holds the newest version that 'concord pod keys' has published, which is known even after all volumes
-// are lost. The Helm chart sets neither if the user provides the Kubernetes secret.
+// These environment variables let a pod detect outdated cryptographic keys. They are unset if the user provides the keys.
+//   - POD_KEYS_VERSION is the Helm value keys.version.
+//   - POD_NEWEST_KEYS_VERSION is the newest version ever published. It survives the loss of all volumes.
 const wantedKeysVariable, newestKeysVariable = "POD_KEYS_VERSION", "POD_NEWEST_KEYS_VERSION"
 
 // checkKeysVersion returns an error if the pod's Kubernetes secret contains outdated cryptographic keys, for example after a Helm
@@ -240,11 +239,12 @@ func checkKeysVersion() error {
 	return writeNumber(keysFile, given)
 }
 
-// checkKeys checks the version of the cluster's cryptographic keys in a Kubernetes secret. The argument "given" is that version; 0
-// counts as 1. A version below "newest" is rejected, because its keys were replaced. If "wanted" is nonzero, any other version is
-// rejected as belonging to another Helm release.
+// checkKeys checks the version number of the cryptographic keys in a Kubernetes secret. It rejects keys that are outdated or belong to
+// another Helm release.
 func checkKeys(given, wanted, newest int64) error {
+	// A secret without a version number has version 1.
 	given = max(given, 1)
+	// Zero means that no particular version was requested.
 	if wanted != 0 && given != wanted {
 		return clierr.WithHint(fmt.Errorf("the secret for version %d of the keys belongs to another release", wanted),
 			"The names of the releases differ only by -vN. Undo the change of keys.version, or use keys.secretName.")

@@ -188,8 +188,8 @@ func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 		return err
 	}
 	p.Cluster, p.ClusterID = id.Name, id.Cluster
-	// Store the cluster's CA certificates only if the profile is known to connect directly to the members. Any other profile may
-	// connect through a proxy that has its own CA.
+	// Save the cluster's CA certificates only if we know that we connect directly to the members. A proxy in between could use a
+	// different CA.
 	if id.Authorities != "" && (p.ServerName == certs.MemberName || p.Authorities != "" && strings.Contains(id.Authorities, p.Authorities)) {
 		p.Authorities, p.ServerName = id.Authorities, certs.MemberName
 	}
@@ -203,8 +203,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// Overwrite the old profile only if it is for the same cluster. Normally, the cluster IDs must match. For two browser logins, the
-	// same cluster name and CA certificates are enough. This lets a user log in again after a restore has changed the cluster ID.
+	// Overwrite the old profile only if it is for the same cluster. A restore changes the cluster ID, so browser logins may also match
+	// by cluster name and CA.
 	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
 		old.Cluster == p.Cluster {
 		return old, err

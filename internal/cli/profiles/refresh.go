@@ -70,9 +70,8 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	return err
 }
 
-// findCluster refreshes the client profile p, like [update]. It also works after a restore or recovery of the cluster, which can change
-// the cluster ID and invalidate browser logins. If necessary, it logs in again through the browser, and stores the new token in cfg and
-// p.
+// findCluster refreshes the client profile, even if a restore or recovery has changed the cluster ID. It may replace the token in cfg
+// and p.
 func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *client.Config, p *profile.Profile) (
 	[]client.MemberStatus, error,
 ) {
@@ -89,6 +88,7 @@ func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *cl
 	case fromBrowser(p) && !sso.enabled && !output.IsTerminal(env.In): // a script must not wait for a browser
 		return nil, clierr.WithHint(err, "The login has ended. To log in with a browser although there is no terminal, add --sso.")
 	case fromBrowser(p) || sso.enabled:
+		// The token is no longer valid, for example after a restore. Log in again through the browser.
 		cfg.Token = ""
 		login, err := sso.logIn(ctx, env, *cfg)
 		if err != nil {

@@ -68,9 +68,8 @@ func target(ctx context.Context, env *cmdutil.Env) (*profile.Profile, error) {
 	return p, err
 }
 
-// trustsEndpoints reports whether --endpoints points to the cluster of the named profile. A cluster can have new addresses after a
-// restore. The function connects, and verifies the server's certificate with the profile's private CA. It returns false if the user has
-// set TLS flags.
+// trustsEndpoints reports whether --endpoints leads to the cluster of the named profile. As proof, the server must have a certificate
+// from the profile's private CA.
 func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	saved, err := profile.Load(name)
 	if err != nil || env.HasSecurityFlags() || saved.ServerName != certs.MemberName {
@@ -81,6 +80,7 @@ func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	if err != nil || slices.ContainsFunc(p.Endpoints, withoutTLS) {
 		return false
 	}
+	// After a restore, the cluster can have a new ID as well as new addresses.
 	p.ClusterID = ""
 	c, err := connectWithToken(env, *p, "")
 	if err != nil {

@@ -97,8 +97,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Check whether the cluster now accepts the root token. The variable "enabled" is not enough: Bootstrap also returns false if the
-	// token was installed by an earlier call whose response was lost.
+	// Test the root token instead of trusting the result of Bootstrap. An earlier call may have installed the token, although its
+	// response was lost.
 	_, unknown := f.node.TokenCaller(ctx, id)
 	switch {
 	case unknown == nil && path == f.generatedFile:

@@ -110,17 +110,16 @@ func machineAddrs() (all []netip.Addr) {
 
 // JoinedPeerAddrs returns the peer addresses that a member with the setting "join-only" advertises. They are not saved, because they
 // can change.
-//
-// The default is the local address from which this machine reaches seeds[0], the member that 'concord join' has contacted. The
-// cluster's first member has no seeds, and advertises its addresses in all networks.
 func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	switch { // the start of the member reports errors
 	case len(s.Cluster.Advertise) > 0:
 		addrs = s.Cluster.Advertise
 	case strings.HasSuffix(s.Peers.Addr, ":0"): // the port is not known yet
 	case len(seeds) > 0:
+		// Use the local address that leads to seeds[0], the member that 'concord join' contacted.
 		addrs, _ = discovery.AdvertiseTo(s.Peers.Addr, seeds[0])
 	default:
+		// The cluster's first member has no seeds, so it advertises its addresses in all networks.
 		addrs, _ = discovery.AdvertiseAll(s.Peers.Addr)
 	}
 	return addrs
@@ -186,7 +185,7 @@ type ownMachine struct {
 }
 
 // certified returns the addresses in addrs for which cert is valid. If there are none, it returns a name in cert that belongs to this
-// machine. Not every name in cert qualifies, because a certificate that all members share also contains the names of the other machines.
+// machine.
 func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []string) {
 	var port string
 	for _, addr := range addrs {
@@ -199,6 +198,7 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 	if len(out) > 0 || port == "" {
 		return out
 	}
+	// Find this machine's name in the certificate. A certificate that all members share also lists the other machines.
 	short, _, _ := strings.Cut(m.host, ".")
 	isHost := func(name string) bool {
 		label, _, _ := strings.Cut(name, ".")
@@ -214,9 +214,9 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 		}
 	}
 	for _, name := range append(likely, others...) {
-		// Skip a DNS name that also resolves to another machine, because it names a group of machines. A loopback address does not count as
-		// another machine, because the host's own name may resolve to one, as on Debian (127.0.1.1).
+		// Skip a DNS name that also resolves to another machine, because it names a group of machines.
 		foreign := func(ip netip.Addr) bool {
+			// The host's own name may resolve to a loopback address, such as 127.0.1.1 on Debian.
 			return !slices.Contains(m.addrs, ip.Unmap()) && !(ip.IsLoopback() && (isHost(name) || m.isLocal()))
 		}
 		if found := m.lookup(name); len(found) > 0 && !slices.ContainsFunc(found, foreign) {

@@ -35,8 +35,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 		return err
 	}
 	isRemoved := func(m backup.FoundMember) bool { return m.Removed }
-	// Ignore the data directories of removed members, except with --leave-on-stop. With that flag, a normal stop also removes the
-	// member. The member must then reuse its directory: with an empty one, it could form a second cluster.
+	// With --leave-on-stop, every stopped member is marked as removed. It must still reuse its directory, because with an empty one it
+	// could form a second cluster.
 	if !s.Cluster.LeaveOnStop {
 		members = slices.DeleteFunc(members, isRemoved)
 	}
@@ -95,14 +95,14 @@ const (
 	localPortStep   = 100
 )
 
-// findPorts decides which of this machine's members this process runs. It takes the first member whose client and peer ports it can
-// open, so two processes get different members. Existing, stopped members are tried first, on their usual ports; see localPort.
+// findPorts picks a member name, a data directory and free ports for this process.
 func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) error {
 	type choice struct {
 		backup.FoundMember
 		port int // number of the pair of ports
 	}
 	var choices []choice
+	// Prefer to restart a stopped member on its usual ports.
 	for _, m := range stopped {
 		choices = append(choices, choice{m, localPort(host, m.Name)})
 	}
@@ -117,6 +117,7 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 			choices = append(choices, choice{backup.FoundMember{Dir: filepath.Join(s.DataDir, name), Name: name}, port})
 		}
 	}
+	// The ports act as a lock: two processes cannot both take the same choice.
 	for _, c := range choices {
 		err := s.listenLocal(c.port)
 		if !posix.IsError(err, syscall.EADDRINUSE) {
@@ -130,12 +131,12 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 
-// findPortsOfNamedMember listens on the first free pair of client port and peer port. For a restarted member, this is its old pair, as
-// long as the other members on this machine still hold theirs. The method does nothing unless ports are chosen automatically.
+// findPortsOfNamedMember listens on the first free client and peer ports, if ports are chosen automatically.
 func (s *Member) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil
 	}
+	// A restarted member gets its old ports back, as long as the other local members still hold theirs.
 	for pair := range maxLocalMembers {
 		if err := s.listenLocal(pair); !posix.IsError(err, syscall.EADDRINUSE) {
 			return err
@@ -155,8 +156,8 @@ func localPort(host, name string) int {
 	return 0
 }
 
-// listenLocal opens a listener for other members on port 2380 + pair*localPortStep. It also opens a loopback listener for clients on
-// the port just below. If it returns an error, neither listener is open.
+// listenLocal listens on the client and peer ports with the given index. Index 0 means the ports 2379 and 2380. After an error, neither
+// port is open.
 func (s *Member) listenLocal(pair int) error {
 	peerPort := 2380 + pair*localPortStep
 	clientPort := peerPort - 1

@@ -198,8 +198,8 @@ func (b *Bootstrapper) WatchDuplicates(ctx context.Context) error {
 	return nil
 }
 
-// runQueries runs the callback query for each target in its own goroutine, including targets that are added later. When the callback
-// wait returns, runQueries cancels the goroutines and waits for them.
+// runQueries starts a goroutine with query() for each current and future target. When wait() returns, it cancels the goroutines and
+// waits for them to end.
 func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context), query func(context.Context, *target)) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

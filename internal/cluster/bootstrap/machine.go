@@ -28,8 +28,8 @@ type Settings struct {
 	ClientAddrs []string
 	// Keep is true if an operator has decided that this process keeps its data if a second cluster with the same name is found.
 	Keep bool
-	// Lineage contains the current ID and all previous IDs of the cluster. Two clusters that share one of these IDs were once a single
-	// cluster. The bootstrap does not report such a pair as a [DuplicateCluster], because other code detects the split.
+	// Lineage contains the current ID and all previous IDs of the cluster. A cluster that shares one of them has split off from this
+	// one. Splits are detected elsewhere, so it is not reported as a [DuplicateCluster].
 	Lineage []uint64
 	// History is true if this process wants a new cluster to record the history of its key changes; see [Proposal.History].
 	History bool
@@ -148,9 +148,8 @@ type Input struct {
 	// Delayed is true if this process was suspended or a query has timed out. The process may then have missed an existing cluster, so
 	// it restarts its search, at most maxDelays times.
 	Delayed bool
-	// SeedsPending is true while a query to a configured seed address is in progress. A process that may form a cluster alone
-	// ([Settings].Expect is 1) starts its search timeout only afterwards. Otherwise it could miss an existing cluster that responds
-	// slowly, and form a second one.
+	// SeedsPending is true while a query to a seed address is in progress. It delays forming a one-member cluster, because a slow seed
+	// may belong to an existing cluster.
 	SeedsPending bool
 }
 
@@ -186,8 +185,8 @@ type Machine struct {
 	startedAt, proposedAt, enoughSince time.Duration
 	// proposerSeenAt is the last time at which this process had a sign of life from the process whose proposal it has accepted.
 	proposerSeenAt time.Duration
-	// "started" is true after the first call of Step. "enough" is true while this process has found enough peers to propose a cluster,
-	// and is not yet bound to a proposal (phase Free).
+	// The first field is true once Step has been called. The second is true while this process is free to propose a cluster and has
+	// enough peers for one.
 	started, enough bool
 	// delays counts the restarts of the search for an existing cluster, and delayedAt is the time of the last one. The search restarts
 	// if it may have missed a cluster; see [Input.Delayed].

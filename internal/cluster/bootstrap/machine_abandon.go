@@ -20,18 +20,17 @@ import (
 // This is the quorum-based termination protocol of Skeen ("A Quorum-Based Commit
 // Protocol", 1982). The quorum is all members except one.
 
-// abandon makes this process withdraw for good from one proposed cluster, and reports whether it did.
-//
-// There are two reasons to withdraw. Either this process has accepted the proposal, and the proposer was since replaced by a new
-// process with the same name. Or another member of the proposed cluster has withdrawn.
+// abandon withdraws this process for good from a stalled attempt to form a cluster. It reports whether it did so.
 func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false
 	}
 	var proposal *Proposal
+	// Withdraw if a new process has replaced the one whose proposal we accepted.
 	if own := m.rec.Proposal; m.rec.Phase == Promised && !m.rec.hasAbandoned(own) && m.proposerReplaced(own) {
 		proposal = own
 	}
+	// Also withdraw if another member of a proposed cluster has withdrawn.
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		s := m.peers[key].status
 		if s == nil || s.Record.Phase != Promised || !s.Record.hasAbandoned(s.Record.Proposal) {
@@ -48,9 +47,7 @@ func (m *Machine) abandon() bool {
 	return true
 }
 
-// proposerReplaced reports whether a new process has replaced the process that made the proposal p.
-// This is the case if the new process responds under the same name, and the proposer has been
-// silent for longer than the timeout Settings.Lost.
+// proposerReplaced reports whether the process that made the proposal has gone silent, and a new process now responds under its name.
 func (m *Machine) proposerReplaced(p *Proposal) bool {
 	o := m.findMember(p.member(p.Proposer))
 	if o == nil || o.status == nil {

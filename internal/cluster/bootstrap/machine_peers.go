@@ -145,10 +145,7 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 	return nil
 }
 
-// checkPeerConflicts sets o.problem if the peer o has the same ID or name as another reachable peer.
-//
-// The same name at the same address is no conflict: o has replaced an earlier process. The earlier process is removed from m.peers once
-// o has responded.
+// checkPeerConflicts sets o.problem if another reachable peer has the same ID or name.
 func (m *Machine) checkPeerConflicts(key string, o *peer) {
 	for _, k := range slices.Sorted(maps.Keys(m.peers)) {
 		x := m.peers[k]
@@ -161,6 +158,7 @@ func (m *Machine) checkPeerConflicts(key string, o *peer) {
 				"use an empty directory for one of these two members", x.name)
 		case x.name != o.name:
 		case overlap(x.status.PeerAddrs, o.status.PeerAddrs):
+			// The same name at the same address is no conflict: a new process has replaced the old one.
 			if o.responded {
 				delete(m.peers, k)
 			}

@@ -9,9 +9,6 @@ import (
 
 // checkExistingCluster sets out.Err if the peers have formed a cluster without this process. It reports whether the bootstrap may stop
 // now.
-//
-// The bootstrap may not stop while this process has an undecided cluster proposal, either its own or an accepted one. Otherwise, the
-// process could end up in two clusters.
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
@@ -27,6 +24,7 @@ func (m *Machine) checkExistingCluster(out *Output) bool {
 			continue // the proposer is the only member of its cluster
 		}
 		exists := &ClusterExistsError{Name: o.name, Cluster: p.Cluster, Addrs: append(slices.Clone(o.status.PeerAddrs), p.memberAddrs()...)}
+		// This process has promised to join another cluster. It must wait for the outcome, or it could end up in two clusters.
 		if m.rec.Phase == Promised {
 			o.problem = fmt.Errorf("%w; this member already takes part in another attempt to form a cluster, and must wait until that attempt ends",
 				exists)
@@ -34,6 +32,7 @@ func (m *Machine) checkExistingCluster(out *Output) bool {
 		}
 		out.Err = exists
 	}
+	// A process that has proposed a cluster must first resolve its proposal, or it could end up in two clusters.
 	return out.Err != nil && m.rec.Phase != Proposed
 }
 
@@ -136,8 +135,8 @@ func (m *Machine) propose() bool {
 	return true
 }
 
-// seesFormerMember reports whether a peer is waiting to rejoin its old cluster, which is probably just stopped. Forming a new cluster
-// would then be dangerous. The peer would join the new cluster, and the peer's clients would see an empty store.
+// seesFormerMember reports whether a peer is waiting to rejoin its old cluster. If so, do not form a new cluster: the peer would join
+// it, and show its clients an empty store.
 func (m *Machine) seesFormerMember() bool {
 	for _, o := range m.peers { // any order: one match is enough
 		if o.inPhase(Free) && o.status.WasMember && m.seenRecently(o) {
@@ -163,11 +162,8 @@ func (m *Machine) ready(available int) bool {
 	return allAvailable || majorityHasWaited
 }
 
-// resolvePromise checks whether the cluster that this process has promised to join was formed. The promise holds until the success or
-// failure of that attempt is certain.
-//
-// There is no timeout, because the cluster may exist even if its proposer is silent. After a timeout, this process could join a second
-// cluster.
+// resolvePromise checks whether the cluster that this process has promised to join was formed or has failed. It returns false while the
+// outcome is unknown.
 func (m *Machine) resolvePromise() bool {
 	p := m.rec.Proposal
 	for _, o := range m.peers { // any order: one match is enough
@@ -186,6 +182,7 @@ func (m *Machine) resolvePromise() bool {
 		m.becomeFree()
 		return true
 	}
+	// Keep waiting, without a timeout. The cluster may already exist, so giving up could make this process a member of two clusters.
 	m.reportLostProposer(p)
 	return false
 }
@@ -201,8 +198,8 @@ func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// If this process has withdrawn from the proposed cluster p, do not trust the proposer's claim that the cluster was formed. The
-	// other members may have withdrawn too.
+	// After withdrawing from a proposal, do not believe its proposer that the cluster was formed. All others may have withdrawn too,
+	// which would leave the proposer as the only member.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }

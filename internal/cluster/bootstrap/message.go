@@ -31,11 +31,11 @@ type Proposal struct {
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
-	// History is true if the new cluster starts with its change history enabled. This requires [Settings.History] on every founding
-	// member that has responded to the proposer. Concord versions with feature level 1 never set this field.
+	// History is true if the new cluster records key changes from the start. All founding members that responded must have enabled
+	// [Settings.History]. Old releases (feature level 1) never set this field.
 	History bool `json:"history,omitempty"`
-	// Level is the initial feature level of the new cluster. It is the lowest [Status.Level] of the proposer and of the proposed
-	// members that have responded. The cluster starts at a higher level if [Proposal.History] requires one.
+	// Level is the feature level with which the new cluster starts: the highest one that all responding members accept. Enabling
+	// [Proposal.History] can raise it.
 	Level uint32 `json:"level,omitempty"`
 }
 

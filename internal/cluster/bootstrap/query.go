@@ -195,9 +195,7 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	return reason
 }
 
-// logInterval is the minimum time between two log messages about the same process. A message with a
-// higher log level than the previous one is logged immediately. The limit is needed because an
-// error can alternate between two texts, and each change would be logged.
+// logInterval limits how often problems with the same process are logged. Without it, two alternating errors would flood the log.
 const logInterval = 5 * time.Second
 
 type loggedProblem struct {

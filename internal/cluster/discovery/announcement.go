@@ -30,9 +30,10 @@ const (
 	maxAnnouncementSize = 1024
 )
 
-// Announcement is the information that a process publishes about itself. Any process with the
-// cluster secret can forge an announcement, so the transport verifies each member's identity. The
-// field names are a wire format: members also exchange announcements as JSON.
+// Announcement is the information that a process publishes about itself. It is no proof of identity: anyone with the cluster secret can
+// forge it.
+//
+// Do not rename the fields, because members also exchange announcements as JSON.
 type Announcement struct {
 	// Cluster is the cluster name. Discovery sets it from [Config].
 	Cluster   string

@@ -36,11 +36,8 @@ func (d *Discovery) SetGossipKeys(keys [][]byte) error {
 	return setKeys(d.keyring, keys)
 }
 
-// setKeys replaces all keys of the gossip keyring. keys[0] becomes the encryption key. Calls must not be concurrent. At most one packet
-// is lost during the change.
-//
-// Only the last key of a keyring can be removed safely. For any other key, memberlist shifts a slice that other goroutines may be
-// reading. So setKeys removes keys from the end, and then adds the wanted ones again.
+// setKeys replaces all keys of the gossip keyring, and makes keys[0] the encryption key. At most one packet is lost during the change.
+// Calls must not be concurrent.
 func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	wanted := func(k []byte) bool {
 		return slices.ContainsFunc(keys, func(other []byte) bool { return bytes.Equal(k, other) })
@@ -53,6 +50,8 @@ func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	if err := ring.UseKey(keys[0]); err != nil {
 		return err
 	}
+	// Remove keys only from the end, even if some must then be added again. To remove any other key, memberlist shifts a slice that
+	// other goroutines may be reading.
 	for slices.ContainsFunc(ring.GetKeys(), func(k []byte) bool { return !wanted(k) }) {
 		all := ring.GetKeys()
 		if err := ring.RemoveKey(all[len(all)-1]); err != nil {

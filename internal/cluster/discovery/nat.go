@@ -22,8 +22,8 @@ func reachableInterfaces() ([]iface, error) {
 	return withoutHypervisorNAT(list, defaultGateway()), err
 }
 
-// withoutHypervisorNAT filters the network interfaces of a virtual machine. It drops the hypervisor's NAT interface, and keeps only
-// Ethernet interfaces with a global unicast address. It filters nothing if there is no NAT interface, or if no interface would remain.
+// withoutHypervisorNAT returns the interfaces at which other machines can reach this virtual machine. It returns the whole list if it
+// finds none, or if there is no hypervisor NAT.
 func withoutHypervisorNAT(list []iface, gateway netip.Addr) []iface {
 	guest, err := netip.ParseAddr(hypervisorNAT[gateway.String()])
 	isNAT := func(i iface) bool { return slices.Contains(i.addrs, guest) }

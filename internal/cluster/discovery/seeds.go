@@ -194,12 +194,12 @@ func (r *seedRound) report(ctx context.Context, target string, err error) {
 	r.problems.report(r.name(), target, err)
 }
 
-// reportLookup logs when the DNS lookup of a seed address starts or stops failing. It skips seeds of the form IP:PORT, whose lookup
-// always succeeds. Reporting that success would make an unreachable seed look healthy.
+// reportLookup logs when the DNS lookup of a seed address starts or stops failing.
 func (r *seedRound) reportLookup(ctx context.Context, target string, err error) {
 	r.mu.Lock()
 	isQueried := r.found[target]
 	r.mu.Unlock()
+	// Skip seeds of the form IP:PORT. Their lookup always succeeds, which would make an unreachable seed look healthy.
 	if !isQueried {
 		r.report(ctx, target, err)
 	}

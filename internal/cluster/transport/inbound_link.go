@@ -56,8 +56,8 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed tells connEnded which link to report as lost, by sequence number; 0 means none. It is set to this link's number when the
-	// first message or ping arrives. Until then, it can hold the value from the peer's previous link.
+	// lastUsed is the sequence number of the peer's latest link that has delivered a message or ping, or 0. A link inherits this value
+	// when it replaces a working link.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.

@@ -257,14 +257,14 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// reportUp calls Handler.PeerUp if the link l is known to work. That is the case if l was opened after the last call of
-// Handler.PeerDown. An older link may be broken, so the peer must first answer a new ping on it.
+// reportUp calls Handler.PeerUp if the link is known to work.
 func (p *peer) reportUp(l *outboundLink) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.link.Load() != l || p.reportedUp {
 		return // the link was lost again, or this was reported before
 	}
+	// A link that was opened before the peer last went down may be broken. Trust it only after it has answered a new ping.
 	if l.opened > p.lastLoss || l.lastPonged[Control].Load() >= int64(p.lastLossAt) {
 		p.reportedUp = true
 		p.t.cfg.Handler.PeerUp(p.id)
@@ -296,10 +296,10 @@ func (p *peer) reportDown(incarnation, opened uint64) {
 	}
 }
 
-// inboundUp is called when the peer has connected to this member. It closes the outbound link if that link is left over from before a
-// restart of the peer. Such a link is older than the inbound link, and leads to a different process.
+// inboundUp is called when the peer has connected to this member.
 func (p *peer) inboundUp(inbound *inboundLink) {
 	if l := p.link.Load(); l != nil && l.incarnation != inbound.incarnation && l.opened < inbound.opened {
+		// The peer has restarted, and our outbound link still leads to its old process.
 		l.fail(errRestarted)
 	}
 	p.retry()

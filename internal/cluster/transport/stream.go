@@ -20,8 +20,7 @@ const (
 	streamFrame = 32 << 10
 	// maxErrorText is the maximum size of an error text. Longer texts are truncated.
 	maxErrorText = 4 << 10
-	// closeTimeout is how long a connection stays open so that a last response can get through. A process that has sent a response
-	// waits this long for its peer to read it. A process whose write to a stream has failed waits this long for its peer's response.
+	// closeTimeout is how long either side waits for a final response to be delivered before it closes the connection.
 	closeTimeout = time.Second
 	// maxStreamDelay caps the backoff of SendStream. After a failure, SendStream can sleep up to this long before it returns the error.
 	maxStreamDelay = 30 * time.Second

@@ -324,13 +324,13 @@ func (t *Transport) Separate(removed []uint64) {
 	}
 }
 
-// inOtherHistory reports whether to reject connections from the given member, because a disaster recovery has excluded it from this
-// cluster. [Transport.Separate] sets the list of excluded members. If that list is not empty, unknown members are rejected too. mu must
+// inOtherHistory reports whether a disaster recovery has left the given member out of this cluster; see [Transport.Separate]. mu must
 // be held.
 func (t *Transport) inOtherHistory(id uint64) bool {
 	if len(t.separated) == 0 {
 		return false
 	}
+	// An unknown member may belong to the old cluster, which can still be running.
 	unknown := !t.removed[id] && t.findPeer(id) == nil
 	return unknown || slices.Contains(t.separated, id)
 }

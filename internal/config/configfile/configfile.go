@@ -30,8 +30,8 @@ type Entry struct {
 	// Path is nil unless the format has nested maps.
 	Path *Path
 
-	// outline is a variant of Key that keeps [Merge] from splitting a name such as "/api/v1" into nested maps. The slashes of such a
-	// name are replaced by dots; see [outlineOf]. If outline is empty, Merge uses Key.
+	// outline, if set, is the key that [Merge] uses instead of Key. It spells a name such as "/api/v1" as ".api.v1", so that the
+	// slashes do not create nested maps.
 	outline string
 	// typed is the value as a boolean, number or list. If it is set, [Encode] writes it instead of the string value; see [WithTypes].
 	typed *typedValue

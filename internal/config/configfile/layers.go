@@ -37,13 +37,12 @@ func (s Selector) Check() error {
 	return fmt.Errorf("%q is not a number from 1, base or NAME=VALUE", s)
 }
 
-// Select returns the documents that match s, in file order.
-//
-// Also pass all selectors from the command line. The selector [Base] needs them to recognize and skip conditional documents. For
-// example, with the selector env=prod, every document with the key "env" is conditional.
+// Select returns the documents that match s, in file order. Pass every selector from the command line as the final arguments.
 func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {
+		// Base selects the documents that apply to every environment. If another selector is env=prod, Base skips documents that set
+		// "env".
 		if number == i+1 || s.Matches(d) || s == Base && len(d.Conditions(all)) == 0 {
 			selected = append(selected, d)
 		}

@@ -17,19 +17,19 @@ type Layer struct {
 // level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest holds, for each [role] of this node (value, map, list and so on), the configuration entry that gave the node this role. If
-	// several entries did, it is the first one in the latest input ([Layer]).
+	// latest records which input last defined this name as a value, which as a map, and so on. Each element is the first matching entry
+	// of that input.
 	latest [roles]*layerEntry
-	// replaceable lists the entries that are overridden if a later input ([Layer]) also defines the path of this tree node. A path can
-	// be defined as a value, a map, a list and so on. Each such [role] has its own slice.
+	// replaceable lists the entries to drop if a later input redefines this name. For example, replaceable[asMap] is dropped if the
+	// name is redefined as a map.
 	replaceable [roles][]*layerEntry
 	// keys contains the merged entries whose path ends at this tree node. There can be several if one input spells the same name in
 	// different ways.
 	keys []*layerEntry
 }
 
-// layerOf returns the number of the last configuration input ([Layer]) that uses the name l in the role r, or 0 if none does. For
-// example, an input with db/port=1 uses the name "db" in the role asMap.
+// layerOf returns the number of the last input that defines this name in the given way, for example as a map. It returns 0 if no input
+// does.
 func (l *level) layerOf(r role) int {
 	if l.latest[r] == nil {
 		return 0
@@ -43,10 +43,10 @@ type step struct {
 	role role
 }
 
-// replacedBy returns the forms (value, null, list or map) in which a later configuration file can redefine the name s to override it.
-// For example, the map db/port=2 overrides the value db=1. Two forms can coexist if the input number "layer" itself uses both for this
-// name.
+// replacedBy returns the kinds of definition (value, null, list or map) with which a later file can override this name. For example,
+// the map db/port=2 overrides the value db=1.
 func (s step) replacedBy(layer int) []role {
+	// One file may define a name in two ways, such as db=1 and db/port=2. Later files can then set either without removing the other.
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {
 	case s.role <= asNull && !has(asMap) && !has(asList):

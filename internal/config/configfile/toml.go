@@ -87,11 +87,9 @@ func (t *tomlTree) names(key unstable.Iterator) (path []*node, err error) {
 	return path, err
 }
 
-// open returns the named map or list in parent, and creates it if necessary.
-//
-// In TOML, whether a table may be extended depends on how it was defined, for example by a header or inline. So open reuses a table
-// only if it was defined in one of the ways in "allowed". The parameter "origin" says how a new table is being defined.
+// open returns the named TOML table or array in parent, and creates it if necessary.
 func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOrigin) (*node, error) {
+	// Whether a TOML table may be extended depends on how it was defined. For example, an inline table cannot be extended.
 	if child := parent.child(name.text); child != nil && slices.Contains(allowed, t.origins[child]) {
 		return child, nil
 	}

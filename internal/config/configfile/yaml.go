@@ -18,8 +18,8 @@ func parseYAML(text string) ([]tree, error) {
 	return yamlTrees(text, documents)
 }
 
-// ReadYAML parses text into YAML nodes, one per document. It warns if YAML syntax swallows text that was probably meant as a value. For
-// example, an unquoted &secret is an anchor, so the value is empty. [Parse] detects the same mistakes, but here they are never errors.
+// ReadYAML parses text into YAML nodes, one per document. Likely mistakes only cause warnings. An example is "password: &secret", where
+// YAML sees an anchor and an empty value.
 func ReadYAML(text string) (documents []*yaml.Node, warnings []string, err error) {
 	if documents, err = yamlDocuments(text); err != nil {
 		return nil, nil, err
@@ -188,9 +188,8 @@ type mergedMap struct {
 	key *yaml.Node
 }
 
-// addMerged adds the entries of the maps that YAML merge keys (<<) refer to. It skips the names that the map out already has. If one merge
-// key lists several maps, earlier maps have priority (yaml.org/type/merge.html). If two separate merge keys give a name different values,
-// addMerged returns an error, because YAML libraries disagree about which value wins.
+// addMerged implements YAML merge keys (<<): it copies the entries that the target map lacks. In <<: [*a, *b], the first map wins
+// (yaml.org/type/merge.html).
 func addMerged(out *node, merged []mergedMap) error {
 	origins := map[string]*yaml.Node{}
 	for _, m := range merged {
@@ -202,6 +201,7 @@ func addMerged(out *node, merged []mergedMap) error {
 				_ = out.set(name, value) // the name does not exist yet
 			case origin == nil || origin == m.key || first == value:
 			case first.kind != scalarNode || value.kind != scalarNode || first.text != value.text:
+				// Two separate merge keys give this name different values. YAML libraries disagree about which one wins.
 				return fmt.Errorf("line %d: the << in line %d also sets %q; write <<: [*a, *b], in which the first map wins",
 					m.key.Line, origin.Line, shorten(name))
 			}

@@ -59,8 +59,7 @@ func localName(goos string, escapePercent bool) func(name string, top, foldedTwi
 	}
 }
 
-// escapedNames converts each key to a file path. The callback escapes one path element. Its argument "top" is true for the first
-// element of a path. Its argument "foldedTwice" is true if the element differs only in case from another name in its directory.
+// escapedNames converts each key to a file path. The callback escapes one element of a path.
 func escapedNames(keys []string, escape func(name string, top, foldedTwice bool) string) ([]string, error) {
 	paths := configfile.SplitKeys(keys)
 	// Group the file names that are in the same directory and differ only in upper and lower case.
@@ -85,6 +84,7 @@ func escapedNames(keys []string, escape func(name string, top, foldedTwice bool)
 	for i, parts := range paths {
 		var encoded []string
 		each(parts, func(name, folded string) {
+			// The last argument is true if the directory has two names that differ only in case, such as "Port" and "port".
 			encoded = append(encoded, escape(name, len(encoded) == 0, len(names[folded]) > 1))
 		})
 		for j, name := range encoded {
@@ -116,9 +116,8 @@ func foldCase(r rune) rune {
 // Source: learn.microsoft.com/windows/win32/fileio/naming-a-file.
 var reservedName = regexp.MustCompile(`(?i)^(con|prn|aux|nul|(com|lpt)[0-9¹²³])([. ]|$)`)
 
-// fileName escapes the bytes of name that a file system could reject or change. If the parameter
-// foldedTwice is true, it also escapes upper-case letters. This is necessary if two names in one
-// directory differ only in upper and lower case.
+// fileName escapes the bytes of name that a file system could reject or change. If foldedTwice is true, it also escapes upper-case
+// letters, so that "Port" and "port" can share a directory.
 func fileName(name string, foldedTwice bool) string {
 	reserved := reservedName.MatchString(name) || ignoredName(name)
 	var b strings.Builder

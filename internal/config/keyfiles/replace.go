@@ -24,8 +24,8 @@ import (
 // ownerFile marks a directory whose content [Files.Replace] may delete.
 const ownerFile, ownerText = ".concord-run", "'concord run --files' replaces all files in this directory.\n"
 
-// revisionFile names a file that accompanies keys that were written out as files. It contains the store revision of these keys, and a
-// hash of the keys and values. A process locks it while writing the other files.
+// revisionFile records which store revision the files in a directory come from, and a hash of their keys and values. Writers also use
+// it to lock the directory.
 const revisionFile = ".concord-revision"
 
 // stagingDir contains the changed files until all of them are written.
@@ -90,11 +90,8 @@ func (f *Files) hold(dir string) error {
 	return nil
 }
 
-// BeforeRead notes the revision of the files on disk. Call it before reading keys from the store. If another process then writes a
-// newer revision than the one read, this process skips its next write.
-//
-// Files that have not changed since this call are overwritten even if their revision is higher, because the cluster may have been
-// restored.
+// BeforeRead remembers the revision of the files on disk. Call it before reading keys from the store. The next write can then detect
+// and keep newer files from another process.
 func (f *Files) BeforeRead() {
 	data, _ := os.ReadFile(filepath.Join(f.Dir, revisionFile)) // missing before the first write
 	f.seen = string(data)
@@ -103,11 +100,10 @@ func (f *Files) BeforeRead() {
 // errOutdated means that the files in the directory do not contain the expected keys and values.
 var errOutdated = errors.New("the files have other entries")
 
-// Outdated reports whether another process has overwritten the files, so that the entries must be written again. The result is false if
-// that process wrote newer data: a higher revision, after [Files.BeforeRead] was called.
+// Outdated reports whether another process has overwritten the files with stale data, so that they must be written again.
+// [Files.BeforeRead] must be called first.
 //
-// If the files still match the entries, Outdated stores the given revision with them. This keeps a slower process from writing older
-// data.
+// If the files are up to date, Outdated marks them with the given revision. This keeps a slower process from writing older data.
 func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
 	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
 }
@@ -144,6 +140,8 @@ func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write 
 	currentRevision, currentHash, _ := strings.Cut(string(current), "\n")
 	mine, hash := fmt.Sprintf("%020d", revision), hashOf(entries) // with leading zeros, revisions can be compared as text
 	switch {
+	// Keep files with a higher revision only if they were written since BeforeRead. Older files may date from before a restore of the
+	// cluster, which can lower its revision.
 	case err != nil || string(current) != f.seen && currentRevision > mine:
 		return err
 	case write != nil:

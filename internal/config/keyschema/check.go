@@ -30,13 +30,13 @@ func (f *failure) violation(name string) *Violation {
 
 func quote(text string) string { return shorten(fmt.Sprintf("%q", shorten(text))) }
 
-// result is the outcome of a check. A check often knows only one key of a file, so there are three outcomes:
-//   - With failures, every file with this key is invalid.
-//   - If certain is true, every such file is valid.
-//   - Otherwise the result is open: it depends on the other keys. The negation of an open result is open too.
+// result is the outcome of a schema check: invalid, valid or undecided. A check is undecided if the answer depends on keys that it
+// cannot see. The negation of an undecided result is undecided too.
 type result struct {
+	// If there are failures, the configuration is invalid, whatever its unseen keys contain.
 	failures []failure
-	certain  bool
+	// certain is true if the configuration is valid, whatever its unseen keys contain.
+	certain bool
 	// evaluated lists the properties or list items that some subschema may have checked. The JSON Schema keywords unevaluatedProperties
 	// and unevaluatedItems need this list.
 	evaluated []*value
@@ -66,10 +66,10 @@ type visit struct {
 	v *value
 }
 
-// check validates v against the subschema n; a nil n accepts all values.
+// check validates a value against a subschema. A nil subschema accepts all values.
 //
-// Parts of v may be unknown. With prove=true, check does extra work to show that v is valid whatever these parts contain. If it
-// succeeds, it sets result.certain.
+// The last argument asks for a proof that the value is valid even though parts of it are unknown. This costs extra work, and sets
+// result.certain on success.
 func (c *checker) check(n *node, v *value, prove bool) result {
 	if c.nesting == maxNesting || !c.spend(1) {
 		c.exhaust()
@@ -99,12 +99,10 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 	return t.result
 }
 
-// test validates the current value against n, the subschema of a JSON Schema "if" or "not".
-//
-// The store cannot hold an empty map, so validation sometimes assumes that a missing property is an empty map. test turns this
-// assumption off.
+// test validates the current value against the subschema of a JSON Schema "if" or "not".
 func (t *visit) test(n *node) result {
 	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
+	// In a condition, a missing property must count as missing, and not as an empty map.
 	t.assumeEmptyMaps = false
 	return t.check(n, t.v, true)
 }
@@ -191,9 +189,9 @@ func (t *visit) checkAlternatives(keyword string, alternatives []*node) {
 	}
 }
 
-// failAlternatives records one failure for a value that matches none of the alternatives of a keyword such as "anyOf". If some
-// alternatives accept the type of the value, it combines only their failures.
+// failAlternatives records one combined failure for a value that matches no alternative of a keyword such as "anyOf".
 func (t *visit) failAlternatives(keyword string, failures []failure) {
+	// Prefer the alternatives that expect the value's type, because the user probably meant one of them.
 	if near := slices.DeleteFunc(slices.Clone(failures), func(f failure) bool { return f.wrongType(t.v) }); len(near) > 0 {
 		failures = near
 	}

@@ -52,8 +52,8 @@ type Plan struct {
 	// Retained contains the keys that [Request.Prune] would delete, but that remain because another
 	// client has changed them.
 	Retained []string
-	// Adopted lists keys that already have the right value, but that another configuration has created. The plan writes them again, so
-	// that the other configuration cannot delete them with [Request.Prune].
+	// Adopted lists the keys that this plan takes over from another configuration by rewriting them with the same value. The other
+	// configuration can then no longer prune them.
 	Adopted []string
 	// TakenOver contains the keys that this configuration did not create, but now owns because [Request.Adopt] is set.
 	TakenOver []string
@@ -63,11 +63,11 @@ type Plan struct {
 	// NoRecord is true if the caller lacks the permission to read the stored list of the keys that this configuration has created
 	// earlier.
 	NoRecord bool
-	// NoOtherRecords is true if the plan deletes keys without knowing whether other configurations still use them. This happens if the
-	// caller may not read which keys those configurations own.
+	// NoOtherRecords is true if the caller lacks permission to see which keys other configurations own. The plan may then delete keys
+	// that they still use.
 	NoOtherRecords bool
-	// SchemaLacksKey is true if the plan replaces a schema that is not yet stored as a key; see package schemakey. Without that key, an
-	// undo cannot restore the old schema.
+	// SchemaLacksKey is true if the schema that this plan replaces has no copy in the key space. An undo needs that copy; see package
+	// schemakey.
 	SchemaLacksKey bool
 
 	adopt bool
@@ -165,8 +165,7 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	listed := p.record.keys[key]
-	// This configuration gave up its ownership of the key earlier, but now contains the key again. Forget that earlier release, and
-	// treat the key like any other key that this configuration does not own.
+	// The key was dropped from this configuration earlier, and is now back. Treat it as a key that this configuration has never owned.
 	if listed.Released {
 		delete(p.record.keys, key)
 	}
@@ -221,8 +220,7 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	for i, key := range keys {
 		found, own := current.KVs[i], p.record.keys[key]
 		wroteLast := own.Version == applyrecord.VersionOf(found)
-		// Stop tracking the key if it was deleted. Also stop if this configuration has given up the key ([applyrecord.Entry.Released])
-		// and another client has overwritten it.
+		// Stop tracking a key that was deleted, or that we gave up and another client has since overwritten.
 		if found == nil || own.Released && !wroteLast {
 			delete(p.record.keys, key)
 			continue
@@ -264,9 +262,10 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
-// DependOn makes [Plan.Commit] fail with [ErrOutdated] if a key under prefix was created after the plan was made. Commit also fails if
-// one of the named keys was deleted; the names are relative to prefix. If values is true, it also fails if any key under prefix was
-// overwritten.
+// DependOn makes [Plan.Commit] fail with [ErrOutdated] if the keys under prefix change after the plan was made. These changes count:
+//   - A key is created.
+//   - One of the named keys is deleted. The names are relative to prefix.
+//   - A key is overwritten, if the last argument is true.
 func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
 	all.Number = int64(p.revision) + 1
@@ -356,8 +355,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
-		// The cluster is out of space, so it accepts deletes but no puts. The only put is the last operation, which updates the list of
-		// keys that this configuration owns. Retry without it. Later plans ignore the deleted keys in that list.
+		// A full cluster accepts only deletes. Retry without the final put, which updates the list of owned keys. Deleted keys that
+		// stay in that list are harmless.
 		txn.Success = p.ops[:len(p.ops)-1]
 		res, err = s.Txn(ctx, txn)
 	}
@@ -388,8 +387,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// If r has rejected a revision, an undo may since have deleted this key. A deleted key has no revision, so estimate it: use the
-		// last change of p.record, the list of keys that 'concord apply' manages.
+		// An undo of the rejected change may have deleted this key. Deleted keys have no revision, so use the revision at which this
+		// configuration was last written.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

@@ -18,11 +18,10 @@ type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
 	keys     map[string]applyrecord.Entry
-	// prefix is the key prefix of the [Request] that is being applied. The field keys can also contain keys outside this prefix,
-	// because all requests with the same [Request.Name] share one list of owned keys.
+	// prefix is the key prefix of the current [Request]. Earlier requests with the same name may have added keys under other prefixes
+	// to this record.
 	prefix string
-	// moved forces this list of owned keys to be saved, even if no key is written. It is set, for example, when a key passes from one
-	// configuration to another.
+	// moved is true if the ownership of a key has changed. The record must then be saved, even if no value changes.
 	moved bool
 }
 
@@ -42,18 +41,18 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 	return r, err
 }
 
-// hasPrefix reports whether r.prefix is exactly the prefix that 'concord apply' was given when it wrote the key. For example, if
-// "app/db/port" was applied with the prefix "app/db/", the result for "app/" is false. If no prefix was recorded for the key, it is
-// enough that the key starts with r.prefix.
+// hasPrefix reports whether 'concord apply' wrote the key with exactly the prefix r.prefix. For example, a key written with the prefix
+// "app/db/" does not belong to "app/".
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
+	// If no prefix was recorded, any prefix of the key matches.
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
 }
 
-// claim reports whether the configuration that is being applied still owns the key. Ownership is lost if someone has deleted and
-// recreated the key. For an owned key, claim records that it is now applied under r.prefix.
+// claim reports whether this configuration still owns the key. If so, it records that the key belongs to r.prefix.
 func (r *record) claim(key string, current *kv.KeyValue) bool {
 	e := r.keys[key]
+	// A configuration loses a key if someone deletes the key and creates it again.
 	if e.Created != current.CreateRevision {
 		return false
 	}
@@ -62,8 +61,8 @@ func (r *record) claim(key string, current *kv.KeyValue) bool {
 	return true
 }
 
-// written updates the list of owned keys for a key that 'concord apply' is about to write. It adds the key if "owned" is true, and
-// removes it otherwise. "before" is the key's current state, or nil for a new key.
+// written records whether the configuration will own a key that is about to be written. The second argument is the key's current state,
+// or nil for a new key.
 func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	if owned {
 		created := applyrecord.Version{Created: applyrecord.VersionOf(before).Created}
@@ -91,8 +90,8 @@ func (r *record) op() kv.Op {
 	return applyrecord.Op([]byte(r.key), entries)
 }
 
-// describes reports whether the key k is unchanged since 'concord apply' wrote it. Each entry records a key version that the command
-// has written. One of them must match k's current create and modification revisions.
+// describes reports whether one of the entries matches the key's current version. If so, nobody has changed the key since 'concord
+// apply' wrote it.
 func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
 }
@@ -105,8 +104,7 @@ type otherRecords struct {
 	denied bool // the caller has no permission for all records
 }
 
-// entries looks up a key in the lists of keys that 'concord apply' manages for other configurations. It returns the key's entry from
-// each list that contains it.
+// entries returns what other configurations have recorded about the key, one entry per configuration that tracks it.
 func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.Entry, error) {
 	if o.keys != nil {
 		return o.keys[key], nil

@@ -16,8 +16,8 @@ import (
 // The methods in this file examine or revert a plan after its commit. Their parameter written is the revision of the commit.
 // They work without the history.
 
-// Versions returns the revision of the last write to each configuration key, as of the commit of p. The first map has the keys that p
-// changes, and the second has all others. Pass the revision that [Plan.Commit] has returned.
+// Versions returns the ModRevision of each configuration key just after the plan was committed. Pass the revision that [Plan.Commit]
+// returned.
 func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
 	changed, unchanged = map[string]kv.Revision{}, map[string]kv.Revision{}
 	for _, c := range p.Changes {
@@ -70,8 +70,8 @@ func (p *Plan) readChanged(ctx context.Context, s kv.KV, written kv.Revision) (m
 	return current, err
 }
 
-// Revert undoes the plan p, which was committed at the revision "written". One transaction restores the old values, and the stored list
-// of the keys that the configuration owns. If another client has since written one of the changed keys, Revert changes nothing.
+// Revert undoes a committed plan in one transaction. Pass the revision that [Plan.Commit] returned. If another client has overwritten
+// any of the plan's changes, Revert writes nothing.
 func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Revision, error) {
 	current, err := p.readChanged(ctx, s, written)
 	record := p.record
@@ -96,6 +96,7 @@ func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Rev
 			op.Kind, op.End = kv.OpDelete, []byte(c.Key+"\x00") // see DeleteAsRanges
 		}
 		back.compare, back.ops = append(back.compare, unchanged(c.Key, applyrecord.VersionOf(current[c.Key]).Changed)), append(back.ops, op)
+		// Also restore whether this configuration owns the key.
 		record.written(c.Key, current[c.Key], old != nil && p.owned[c.Key].Version == applyrecord.VersionOf(old))
 	}
 	back.record = record

@@ -13,11 +13,10 @@ import (
 )
 
 // lane is one of the concurrent writers of an import. It writes its share of the input lines in order.
-//
-// A retry never writes a line twice, even after an unknown outcome. To ensure this, each transaction saves its last line number in a
-// progress key. The transaction fails if that key has changed unexpectedly.
 type lane struct {
 	loader *loader
+	// This key stores the number of the last line written. Each transaction compares and updates it, so a retry never writes a line
+	// twice.
 	record string
 
 	done     int         // the number of the last input line that the lane has written, or 0
@@ -67,8 +66,7 @@ type earlierImport struct {
 	bytes    int
 }
 
-// repair is used when an interrupted import resumes. It checks the input lines that were already imported, and imports a line again if
-// its key has since been changed or deleted. If the input has later lines for that key, they are imported again too.
+// repair rewrites the keys that were changed or deleted after an interrupted import had written them.
 func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 	if len(e.items) == 0 {
 		return nil
@@ -83,6 +81,8 @@ func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 		return fmt.Errorf("read the keys of an earlier import: %w", err)
 	}
 	for i, it := range e.items {
+		// A key that this function has rewritten also counts as changed. So its later input lines are written again too, and the last
+		// one wins.
 		if !unreadable && current.KVs[i] != nil && current.KVs[i].ModRevision <= e.revision {
 			l.loader.count(func(s *Summary) { s.Continued++ })
 		} else if err := l.add(ctx, it); err != nil {
