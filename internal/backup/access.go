@@ -17,8 +17,8 @@ import (
 // Access contains the data of a [State] that decides who can use the cluster, such as its users, roles and tokens. It remains valid
 // after [State.Close].
 type Access struct {
-	// Restored is true if this data comes from a cluster that was itself restored from a backup. If a user or token is missing here, it
-	// may then have been created after that backup, rather than revoked.
+	// Restored is true if the data comes from a cluster that was itself restored from a backup. That cluster can lack users and tokens
+	// that nobody has revoked.
 	Restored bool
 
 	tables  *auth.Tables
@@ -56,8 +56,8 @@ func (s *State) Access() (Access, error) {
 // tokens.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a copy in which the users, roles, tokens, JWT issuers and login rules are unknown. If the copy is passed
-// to a restore in [Ending].Later, they do not count as revoked.
+// WithoutCredentials returns a copy that says nothing about users, roles, tokens, JWT issuers and login rules. A restore treats them as
+// unknown, not as revoked.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
@@ -76,14 +76,12 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 	return a, added
 }
 
-// Continues guesses whether this cluster was restored from a backup of the earlier one; backups do not record that.
-//
-// It requires two signs. First, the clusters share a credential. Second, this cluster's revision looks like a timestamp, because a
-// restore derives the revision from the clock; see [Plan].Now. The first sign alone is not enough, because a new cluster can reuse a
-// root token.
+// Continues guesses whether this cluster was restored from a backup of the earlier one. Backups do not record that.
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
+	// A shared credential is not enough, because a new cluster can reuse a root token. Also require the very high revision that a
+	// restore assigns; see [Plan].Now.
 	return a.revision > minClock && knowsCredential
 }
 
@@ -127,8 +125,7 @@ type Ending struct {
 	Machines bool
 	// Encrypted is true if the backup location that is being restored from contains encrypted backups.
 	Encrypted bool
-	// Recipients describes the newest backup at the location from which the cluster is restored. It is a fingerprint of the public keys
-	// that encrypted this backup, or 0 if they are unknown.
+	// Recipients is a fingerprint of the public keys that encrypted the newest stored backup, or 0 if they are unknown.
 	Recipients uint32
 }
 
@@ -149,8 +146,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		if e.KeepCredentials && later.tables != nil {
 			step.Later = nil
 			later.revoked = nil
-			// If the cluster's cryptographic keys were rotated after the backup, revoke the old machine tokens despite KeepCredentials.
-			// Otherwise anyone with such a token could fetch the new keys.
+			// If the cluster's secrets were rotated after the backup, revoke the old root tokens of its hosts anyway. Anyone with one
+			// of these tokens could fetch the new secrets.
 			step.Machines = len(later.retired) > ownRetired
 			step.Except = later.tables
 		}

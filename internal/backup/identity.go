@@ -11,11 +11,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// inspectIdentity returns the content of member.json, or zero if that file is not valid. It also classifies the data directory, without
-// reading the log or the snapshots.
+// inspectIdentity reads member.json and classifies the data directory. It reports damaged or missing files to the callback. If
+// member.json is invalid, the first result is zero.
 //
-// It calls damage() for each damaged or missing file, and if member.json says that log entries were lost. It does not report a missing
-// log; the caller must do that.
+// The caller must check the log and the snapshots itself, including whether the log exists.
 func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member memberfile.File, state start.State, err error) {
 	facts, identityErr, err := start.Inspect(fsys, dir)
 	if _, newer := errors.AsType[*memberfile.FormatError](err); newer {

@@ -247,8 +247,8 @@ func (r *recovery) replay(m *machine.Machine) (replica.Choice, error) {
 		return choice, fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
 	}
 	r.history.Sync()
-	// Apply the remaining entries, which may be uncommitted. Their history records stay in memory ([machine.Feed]) and must not reach
-	// the disk yet: if the recovery fails, a leader of the old cluster can still overwrite these entries.
+	// Apply the remaining entries, but do not write them to the on-disk history yet. They may be uncommitted, so a leader could still
+	// overwrite them if this recovery fails.
 	return choice, state.replay(r.log, choice.Last, func() {})
 }
 
@@ -257,19 +257,15 @@ func promotionOf(member kv.Member) (changes []machine.MemberChange) {
 	if !member.Learner {
 		return nil
 	}
-	// A member with the flag NeverVote cannot be promoted, so clear the flag first. The member sets the flag again when it starts, but
-	// remains a voter until another member can replace it.
+	// Clear the flag NeverVote, which would block the promotion. The member sets it again at startup, but keeps voting until it has a
+	// replacement.
 	if member.NeverVote {
 		changes = append(changes, machine.MemberChange{Op: machine.PlaceMember, Member: kv.Member{ID: member.ID, Zone: member.Zone}})
 	}
 	return append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: member.ID, Demoted: member.Demoted}})
 }
 
-// removeOtherMembers makes this member a voter, and removes all other members. It applies this change as one log entry at the given
-// position.
-//
-// If the old cluster may have reached a higher revision than this member, the revision jumps ahead, so that no revision number is used
-// twice.
+// removeOtherMembers makes this member a voter and removes all others. It applies this change as one log entry at the given position.
 func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) error {
 	self := kv.MemberID(r.done.Member.ID)
 	var promotion, removals []machine.MemberChange
@@ -291,6 +287,7 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 	next := old
 	mayLackRevisions := len(r.done.Removed) > 0 || r.done.Member.LogLost
 	if mayLackRevisions {
+		// The old cluster may have reached a higher revision. Jump ahead, so that no revision number is used twice.
 		next = Plan{Now: r.now}.firstRevision(old)
 		m.RecordLoss(next, cmp.Or(r.now, time.Now()))
 		m.EndLogins() // the lost entries can have ended logins, which must not become valid again

@@ -33,8 +33,8 @@ type stored struct {
 	log       *wal.Log
 }
 
-// choose loads into m the snapshot that the member would use at startup; see [replica.ChooseSnapshot]. It returns an error if the
-// member could not start. The callback receives the error of each unusable snapshot. The State is nil if no snapshot was loaded.
+// choose loads the snapshot that the member would use at startup, and fails if the member could not start. The State is nil if no
+// snapshot was loaded.
 func (s stored) choose(m *machine.Machine, failed func(error)) (*State, replica.Choice, error) {
 	var state *State
 	data := replica.Stored{ID: s.member.ID, Cluster: s.member.ClusterID, Log: s.log, Snapshots: s.snapshots.List()}

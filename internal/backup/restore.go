@@ -48,8 +48,8 @@ type Plan struct {
 }
 
 const (
-	// fallbackBump is added to the revision of the backup if the new cluster cannot derive its first revision from the clock, because
-	// [Plan].Now is implausible. The etcd documentation recommends this value. It equals more than eleven days at 1,000 writes per second.
+	// fallbackBump is how far a restore raises the revision if it cannot derive one from the clock. The etcd documentation recommends
+	// this value, which covers eleven days at 1,000 writes per second.
 	fallbackBump kv.Revision = 1_000_000_000
 	// minClock and maxClock bound the plausible values of [Plan].Now, in microseconds since 1970. They are in the years 2005 and 2255.
 	minClock, maxClock kv.Revision = 1 << 50, 1 << 53
@@ -95,10 +95,10 @@ func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, er
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner gives all files in dir the owner of dir, so that the member can use files that root has created. If aside names a second
-// directory, its files get this owner too.
+// copyDirOwner makes the owner of dir own all files in it, so that the member can use files that root has created. The last argument
+// optionally names a second directory to hand over.
 //
-// err is an earlier error of the caller. If it is not nil, copyDirOwner still changes the owners, and then returns err.
+// Pass the caller's own error as err. It is returned in preference to any new error.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {

@@ -8,10 +8,11 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// FindStray returns existing data directories that the user probably meant instead of the directory "own". There are two kinds: a
-// parent of "own", and a restored backup that no member has used yet.
+// FindStray looks for data directories that the user probably meant instead of the configured one (the last argument):
+//   - a parent of the configured directory
+//   - a restored backup that no member has used yet
 //
-// The search covers the directory "base" and two levels below it. Unreadable directories are skipped.
+// It searches the base directory and two levels below it, and skips what it cannot read.
 func FindStray(base, own string) []FoundMember {
 	return findStray(vfs.OS(), filepath.Clean(base), filepath.Clean(own), 2)
 }

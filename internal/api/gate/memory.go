@@ -65,8 +65,8 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 		if err == nil {
 			return res, nil
 		}
-		// A JSON gateway request keeps its reserved memory until the HTTP response is sent, despite the m.Release below. Record this,
-		// because a request can deadlock if it holds memory while it waits for more.
+		// For a JSON gateway request, Release frees the memory only after the response is sent. Until then, waiting for more memory
+		// could deadlock.
 		if m.release != nil && m.from.Interface == Gateway {
 			m.holdsOther = true
 		}

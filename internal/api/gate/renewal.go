@@ -20,10 +20,10 @@ func (g *Gate) IsCurrent(ctx context.Context) bool {
 	return !auth.Enabled || c.AuthRevision >= auth.Revision
 }
 
-// Renewing wraps a store for long requests, such as waiting for a lock. If users or roles change meanwhile, the request continues with
-// the client's new permissions. The request fails if its user was deleted or has a new password.
+// Renewing wraps a store so that a long request survives changes to users and roles. The request continues with its new permissions. It
+// fails if its user was deleted or has a new password.
 //
-// [Gate.IsCurrent] must have been true when the request started. The wrapper adds no [kv.Caller] to a context that has none.
+// The wrapper does not authenticate requests. [Gate.IsCurrent] must have been true when the request started.
 func (g *Gate) Renewing(store kv.Store) kv.Store {
 	return &renewingStore{g, store}
 }

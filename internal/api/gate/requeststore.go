@@ -61,8 +61,8 @@ func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 	return Read(&s.memory, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
 }
 
-// Watch starts a watch. It first releases the memory for the result of the last call, because a watch can wait for minutes,
-// and other requests may need this memory.
+// Watch frees the memory reserved for this store's previous result, and starts a watch. A watch can wait for minutes, which is too long
+// to keep that memory from other requests.
 func (s *RequestStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	s.releaseLastResult()
 	return s.Store.Watch(ctx, w)

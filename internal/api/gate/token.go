@@ -110,15 +110,14 @@ func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error)
 	return g.auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
-// mayBeNewer reports whether this member's state may be too old to know the token. Such a state may even show authentication as off.
-//
-// etcd's simple tokens end with a log index, which is compared with the applied index. For access tokens and JWTs, the result is always
-// true.
+// mayBeNewer reports whether this member may lag too far behind to know the token. It may not even know yet that authentication is
+// enabled.
 func (g *Gate) mayBeNewer(token string) bool {
 	if strings.HasPrefix(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix) ||
 		g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {
 		return true
 	}
+	// etcd's simple tokens end with a log index.
 	_, after, _ := strings.Cut(token, ".")
 	index, err := strconv.ParseUint(after, 10, 64)
 	return err == nil && kv.Index(index) >= g.cfg.Cluster.Status().Applied

@@ -34,9 +34,6 @@ type recentClient struct {
 }
 
 // admit remembers the client ID of a request. It rejects a new ID if the user has too many.
-//
-// There are 2*userLimit slots for the IDs of all users. To get another slot, a user must hold fewer slots than are still free. So one
-// user gets at most half, and even several busy users leave room for others.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,6 +47,7 @@ func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 		return nil
 	}
 	r.expire(now)
+	// All users share 2*userLimit slots. Stop a user who holds as many slots as are still free, so that room remains for others.
 	if r.perUser[user] >= 2*userLimit-len(r.byID) {
 		return kv.WithNextStep(kv.ErrTooManyClients,
 			"wait up to five minutes; send Concord-Request-ID: CLIENT:NUMBER, with the same CLIENT in all requests of a process")

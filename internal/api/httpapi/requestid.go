@@ -21,10 +21,8 @@ var requestIDPattern = regexp.MustCompile(`^([A-Za-z0-9_-]{16,64}):([1-9][0-9]{0
 // maxIdempotencyKey is the maximum length of the header Idempotency-Key in bytes.
 const maxIdempotencyKey = 255
 
-// admitRequestID returns the [kv.RequestID] with which the store detects retries of this HTTP request.
-//
-// A request ID contains a client ID, and each user may use only a limited number of client IDs. Above that limit, the call fails. Each
-// distinct Idempotency-Key header uses one client ID.
+// admitRequestID returns the [kv.RequestID] with which the store detects retries of this HTTP request. It fails if the user has
+// recently sent too many different client IDs or idempotency keys.
 func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
@@ -66,8 +64,8 @@ func (r *Request) Seed() []byte {
 	return sum[:]
 }
 
-// Repeatable returns a store for writes that are safe to execute twice. These writes do not carry the request ID. A request ID can
-// deduplicate only one write, so it is saved for the write that must not be repeated.
+// Repeatable returns a store for writes that are safe to execute twice. They do not use up the request ID, which can protect only one
+// write against retries.
 func (r *Request) Repeatable() Store {
 	if r.once == nil {
 		return r.Store
@@ -75,10 +73,10 @@ func (r *Request) Repeatable() Store {
 	return r.once.Store
 }
 
-// UnlessDone returns refusal, or nil if r is the retry of a write that has already succeeded. Call it before rejecting a write: a retry
-// can look invalid just because the first attempt has changed the store.
+// UnlessDone returns the given error, unless r is the retry of a write that has already succeeded. Call it before rejecting a write,
+// because the first attempt's change can make a retry look invalid.
 //
-// Pass any key that the client may read and write. The check uses that key, but does not change it.
+// Pass any key that the client may read and write. It is not changed.
 func (r *Request) UnlessDone(key string, refusal error) error {
 	if r.once == nil {
 		return refusal
@@ -92,9 +90,8 @@ func (r *Request) UnlessDone(key string, refusal error) error {
 	return err
 }
 
-// Never builds a transaction whose condition is always false, so op is never executed. Send it with a request ID to find out whether
-// that ID was already used. For a used ID, the store returns the saved result of the original request. Only in that case can the result
-// report success.
+// Never builds a transaction that never executes op. Use it to look up a request ID: if the ID was used before, the store returns the
+// original request's result. For a new ID, Succeeded is always false.
 func Never(op kv.Op) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
 }

@@ -106,8 +106,8 @@ type Member struct {
 	Stopping context.Context
 	// RequireLeader calls cancel if the cluster has had no leader for some seconds. Calling done stops this monitoring.
 	RequireLeader func(cancel context.CancelCauseFunc) (done func())
-	// RequireProgress is like RequireLeader, but calls cancel if this member receives no changes from the leader for some seconds,
-	// because it cannot write its log or lacks memory.
+	// RequireProgress calls cancel if this member has been unable to follow the leader for some seconds. That happens if it lacks
+	// memory or cannot write its log. Calling done stops this monitoring.
 	RequireProgress func(cancel context.CancelCauseFunc) (done func())
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)

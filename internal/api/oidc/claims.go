@@ -67,15 +67,12 @@ func (c claims) values(name string) (texts []string) {
 
 func (c claims) first(name string) string { return cmp.Or(c.values(name)...) }
 
-// name derives the caller's name from the claims of a JWT. If the JWT names a Kubernetes pod, GitHub Actions run or GitLab CI job, the
-// result includes it.
-//
-// For a person without a verified email address, the result includes the unverified address or preferred_username. People can choose
-// this text freely. So it is marked as unverified, and never used to look up a caller.
+// name derives the caller's name from the claims of a JWT.
 func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
 	const maxStated = 64
 	issuer, stated := i.Name, cmp.Or(unverifiedEmail, c.first("preferred_username"))
 	if i.Browser && c.first("email") == "" && len(stated) <= maxStated {
+		// People can choose this part of the name freely, so it must never be used to look up a caller.
 		return trust.Name(issuer, subject, "", "unverified", stated)
 	}
 	for _, instance := range [...][2]string{{"pod", "kubernetes.io.pod.name"}, {"run", "run_id"}, {"job", "job_id"}} {
@@ -183,8 +180,7 @@ var ownerClaims = map[string][]string{
 // wildcards; see ownerClaims.
 func checkConditions(conditions []string, issuer *trust.Issuer) error {
 	owners, selects := ownerClaims[issuer.URL], false
-	// Anybody can get a JWT from an issuer such as GitLab, so a login rule must normally name a specific project. A JWT from a browser
-	// login contains no project, so the rule must name a person or group instead.
+	// A JWT from a browser login names no project or repository. So the rule must name a person or group instead.
 	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") {
 		owners = []string{"sub", "email", "groups_direct"}
 	}

@@ -7,8 +7,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These endpoints serve three purposes. Offboard ends the access of a user, token or machine. ListExpiredTokens lists expired tokens.
-// The other two manage the rules that say which keys have secret values.
+// The endpoints for revoking credentials, listing expired tokens, and marking keys as secret.
 var (
 	Offboard = Endpoint[OffboardRequest, Offboarding]{
 		Method: http.MethodPost, Path: "/v1/auth/offboard", Right: kv.ManageAuth,

@@ -19,8 +19,8 @@ const (
 	OverrideHeader  = "concord-override-schema"
 )
 
-// AuthorHeaders returns the request headers in which a client sends a, the author of its changes. It returns nil if there is
-// nothing to send; see [HasStatedFields].
+// AuthorHeaders returns the request headers in which a client says who makes a change and why. It returns nil if there is nothing to
+// send.
 func AuthorHeaders(a *kv.Author) map[string]string {
 	if !HasStatedFields(a) {
 		return nil
@@ -52,8 +52,8 @@ func HasStatedFields(a *kv.Author) bool {
 	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0 || a.OverrideSchema)
 }
 
-// StatedAuthor returns the author of a write, as the client states it in the request headers. The callback looks up a header by name.
-// An invalid header never fails the write: text is shortened and repaired, and an invalid revision number is ignored.
+// StatedAuthor reads the request headers in which a client says who makes a change and why. Invalid headers are repaired or ignored, so
+// they never make a write fail.
 func StatedAuthor(header func(name string) []string) kv.Author {
 	text := func(name string, limit int) string {
 		values := header(name)

@@ -20,9 +20,8 @@ type Backups struct {
 	Problem           string   `json:"problem" doc:"The reason why backups fail or are too old; empty if there is no problem."`
 }
 
-// maxUploadAge is how long a cluster may upload no backup data before its backups count as overdue, as in the alerts. Even an idle
-// cluster uploads every five minutes. Backups are also overdue if the newest verified full backup is older than 2*(backup interval) +
-// maxUploadAge.
+// maxUploadAge is the time without an upload after which backups count as overdue. The alerts use the same limit. Even an idle cluster
+// uploads every five minutes.
 const maxUploadAge = 10 * time.Minute
 
 // fromBackups returns the state of the scheduled backups, or nil if none are configured. It uses the leader's statistics, because only

@@ -43,12 +43,10 @@ func rowOf(err error) *errorRow {
 	return findRow(func(r *errorRow) bool { return errors.Is(err, r.err) })
 }
 
-// recognize finds the error in errorTable that a server has sent, or returns nil. It first searches by the reason string. If that
-// fails, it searches by code and message, ignoring details after a colon.
-//
-// The fallback is for older servers. They send no reason over HTTP, and sometimes only the reason OTHER over gRPC.
+// recognize looks up an error from a server in errorTable. It returns nil if the error is unknown.
 func recognize(reason string, code kv.Code, message string) *kv.Error {
 	row := findRow(func(r *errorRow) bool { return r.reason == reason })
+	// Fall back to the code and message, because older servers send no reason over HTTP, and sometimes only OTHER over gRPC.
 	if row == nil {
 		row = findRow(func(r *errorRow) bool {
 			rest, ok := strings.CutPrefix(message, r.err.Message)

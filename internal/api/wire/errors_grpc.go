@@ -30,8 +30,8 @@ type grpcStatus struct {
 	messages []string
 }
 
-// etcd defines the gRPC status of an error that also exists in etcd. Concord sends the first argument. The other arguments are variants
-// that an etcd server may send. Clients recognize the error by any of these message texts.
+// This function declares the gRPC status of an error that etcd also has. Concord sends the first argument. Clients also recognize the
+// alternatives, which an etcd server may send.
 func etcd(sent error, alternatives ...error) grpcStatus {
 	s := grpcStatus{status: sent}
 	for _, err := range append(alternatives, sent) {
@@ -40,8 +40,7 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// like declares that an error borrows the given gRPC status. Use it if two errors share a status, or if etcd lacks the error. The
-// server then adds a string to the status details, so that clients can tell the errors apart.
+// This function lets an error reuse the gRPC status of another error. Clients tell the two apart by a string in the status details.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
 // ownStatus returns a gRPC status with the code and the message of err. The message gets the same prefix as etcd's messages.

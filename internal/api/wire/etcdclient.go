@@ -15,10 +15,9 @@ import (
 // exactly this message as proof that the write was not executed.
 func RepeatStatus() error { return status.Error(codes.Unavailable, "there is no connection available") }
 
-// NeedsRepeatStatus reports whether the server must reject a call with the error [RepeatStatus] to make the client retry. This is true
-// for calls from etcd's Go client, except Range, Status and List calls. The client retries those anyway, so the server can return the
-// real error.
+// NeedsRepeatStatus reports whether the caller is etcd's Go client and needs the error [RepeatStatus] to retry this call.
 func NeedsRepeatStatus(ctx context.Context, method string) bool {
+	// etcd's client retries reads anyway, so they can get the real error.
 	reads := method == pb.KV_Range_FullMethodName || strings.HasSuffix(method, "/Status") || strings.HasSuffix(method, "List")
 	return !reads && len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0
 }

@@ -26,8 +26,8 @@ const (
 	// roleTimeout limits a request for the credentials of the machine's IAM role. The limit is necessary because such a request
 	// receives no response on a machine outside of a cloud.
 	roleTimeout = 5 * time.Second
-	// maxSecrets is how many secret strings are remembered for removal from error messages. It covers the last 2 sets of credentials *
-	// 3 values * 2 forms (plain and URL-encoded).
+	// maxSecrets is how many secrets are remembered so that they can be removed from error messages. This is enough for two sets of
+	// credentials: each has three values, stored both plain and URL-encoded.
 	maxSecrets = 12
 )
 

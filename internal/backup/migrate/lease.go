@@ -18,8 +18,7 @@ import (
 // exist there.
 var errLeaseEnded = errors.New("the lease has ended")
 
-// leases copies leases to the target store for a Copier. Each copy gets the ID and the full TTL of the original, not its remaining
-// time. A shorter TTL would be permanent, because each renewal resets a lease to its TTL.
+// leases copies leases to the target store, and keeps their IDs.
 type leases struct {
 	from Source
 	to   kv.Store
@@ -131,6 +130,7 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 		}
 	}
 	sent := time.Now()
+	// Grant the full TTL, not the remaining time. A shorter TTL would also apply to every later renewal.
 	_, err := l.to.Grant(ctx, kv.Grant{ID: id, TTL: lease.TTL})
 	fresh := err == nil
 	if errors.Is(err, kv.ErrLeaseExists) {
@@ -160,8 +160,8 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// wasGranted reports whether this migration has created the lease in the target store. If so, the caller must copy the lease's keys,
-// even those that it has seen in the target before. They may be gone, because an earlier lease with the same ID may have expired there.
+// wasGranted reports whether this migration has created the lease in the target store. If so, copy the lease's keys even if they were
+// seen in the target before, because they may have expired since.
 func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,9 +18,8 @@ const (
 	// While the cluster has no new log entries to back up, the interval between checks of the stored backups is idleChecks times as
 	// long.
 	idleChecks = 3
-	// comparedObjects is how many recent log backups are compared with the local Raft log, to detect diverged logs. Only the checksum
-	// of each backup's last entry is compared. A single comparison could miss a divergence: the first entry of a term can be identical
-	// in diverged logs.
+	// comparedObjects is how many recent log backups are compared with the local Raft log to detect a divergence. One is not enough,
+	// because diverged logs can have identical entries, such as the first entry of a term.
 	comparedObjects = 8
 )
 
@@ -29,10 +28,11 @@ const (
 type checkState struct {
 	last  time.Time
 	sizes map[string]int64 // of the objects that a restore needs, by name
-	// lastFullRequest is when a new full backup was last requested, and pause is the delay before that backup. The delay grows with
-	// repeated requests. Otherwise, a storage that keeps losing files would cause full backups all the time.
+	// lastFullRequest is the time of the last call of requestFull.
 	lastFullRequest time.Time
-	pause           time.Duration
+	// pause delays a requested full backup. It grows with repeated requests, so that a storage that keeps losing files does not cause
+	// constant full backups.
+	pause time.Duration
 }
 
 // list lets a new leader continue the backups of its predecessor. It lists the stored backups to find the point from which to upload
@@ -75,9 +75,9 @@ func (t *term) list(ctx context.Context) error {
 	return nil
 }
 
-// checkDue reports whether the leader should check the stored backups before it uploads more log entries. With many backup files, a
-// check needs more requests, so checks run less often. On average, they cost about two storage requests per upload.
+// checkDue reports whether the leader should check the stored backups before it uploads more log entries.
 func (t *term) checkDue() bool {
+	// Check less often if there are many files to list. This keeps the cost at about two storage requests per upload.
 	period := t.UploadInterval * time.Duration(1+len(t.checks.sizes)/objectsPerPage)
 	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
 		period *= idleChecks
@@ -99,10 +99,9 @@ func (t *term) check(ctx context.Context) error {
 	t.checks.last = began
 	s := branches.Get(t.branch)
 	latest := branches.Latest()
-	// Backups are grouped in numbered branches; see [series.Branches]. A branch above this cluster's own means that a clone has written
-	// to the same destination. Start a still higher branch only after the clone has stopped. Otherwise, the two clusters would overtake
-	// each other forever.
+	// A higher branch number means that a clone of this cluster has stored backups here; see [series.Branches].
 	hasCopy := latest.Branch > t.branch
+	// Wait until the clone has stopped before taking a higher number, or the two clusters would outbid each other forever.
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
 	if t.diverges(s, now.Index) || copyStopped {
 		t.startBranch(branches)
@@ -121,8 +120,8 @@ func (t *term) check(ctx context.Context) error {
 	return nil
 }
 
-// diverges reports whether the backups in s come from a different Raft log than this member's. A backup beyond the given commit index
-// counts as different. The caller must therefore read the commit index after it has listed the backups.
+// diverges reports whether the backups in s come from a different Raft log than this member's. Read the commit index after listing the
+// backups, or a recent backup could look like a divergence.
 func (t *term) diverges(s *series.Series, committed uint64) bool {
 	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
 	return slices.ContainsFunc(recent, func(o series.Object) bool {
@@ -134,9 +133,7 @@ func (t *term) diverges(s *series.Series, committed uint64) bool {
 	})
 }
 
-// defect returns an error if the backups in s cannot restore the cluster up to the last uploaded log entry. It also returns an error if
-// they are encrypted for outdated public keys. On success, it remembers the file sizes, so that the next call can detect a changed
-// file.
+// defect returns an error if a backup file that a restore needs is missing, damaged, or encrypted with outdated keys.
 func (t *term) defect(s *series.Series) error {
 	name := t.verified.Name()
 	if !slices.ContainsFunc(s.Fulls, func(o series.Object) bool { return o.Verified && o.Name() == name }) {
@@ -160,6 +157,7 @@ func (t *term) defect(s *series.Series) error {
 		}
 		sizes[name] = o.Size
 	}
+	// Remember the sizes, so that the next call can detect a changed file.
 	t.checks.sizes = sizes
 	return nil
 }
@@ -174,8 +172,8 @@ func (t *term) startBranch(branches series.Branches) {
 		"or such a copy has used the destination", t.Store))
 }
 
-// requestFull schedules a full backup because the stored backups cannot restore the current state. In the member's status, it reports
-// the given cause and clears the times of the last backup and upload.
+// requestFull schedules a full backup. Call it when the stored backups can no longer restore the current state. The cause is shown in
+// the member's status.
 func (t *term) requestFull(cause error) {
 	c := &t.checks
 	c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause())

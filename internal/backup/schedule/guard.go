@@ -10,9 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// guardedStore wraps the backup storage, and rejects writes and deletions in two cases. First, the backup settings have changed, so the
-// encryption keys may be outdated. Second, the file that identifies the backup directory is missing, so the directory may be the wrong
-// one; see markerText.
+// guardedStore wraps the backup storage to prevent changes with outdated settings or in the wrong directory.
 type guardedStore struct {
 	destination.Store
 	host   Host
@@ -21,6 +19,7 @@ type guardedStore struct {
 
 func (g *guardedStore) check(ctx context.Context) error {
 	if now, _ := g.host.AppliedSchedule(); !sameVersion(&now, &g.stored) {
+		// The backup settings have changed, so the encryption keys may be outdated.
 		return errReplaced
 	}
 	if g.stored.Marker == "" {
@@ -30,6 +29,7 @@ func (g *guardedStore) check(ctx context.Context) error {
 	name := markerDir(kv.ClusterID(cluster)) + g.stored.Marker
 	file, err := g.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
+		// The file that identifies the backup directory is missing, so this may be the wrong directory; see markerText.
 		return &markerError{store: g.Store, name: name}
 	}
 	if err != nil {

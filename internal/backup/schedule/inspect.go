@@ -96,8 +96,8 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 	return err
 }
 
-// deleteExpired deletes the expired backups of one branch. A new branch begins when a cluster starts from an old copy of its data; see
-// [series.Branches]. Other branches are not touched, because the original cluster may still need them.
+// deleteExpired deletes expired backups, but only in the given branch (see [series.Branches]). The backups in other branches may belong
+// to another copy of this cluster that still needs them.
 func (t *term) deleteExpired(ctx context.Context, branch int, retention series.Retention) error {
 	branches, err := series.List(ctx, t.Store, t.cluster)
 	if err != nil {

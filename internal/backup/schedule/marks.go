@@ -46,8 +46,7 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 		if m.Index < last.Index {
 			return last
 		}
-		// Keep the timestamps in this list at least 2 ms apart. This leaves room between them for the timestamp of a full backup, which
-		// timeOf may set to 1 ms before one of them.
+		// Keep the timestamps at least 2 ms apart, so that timeOf can fit the timestamp of a full backup between two of them.
 		earliest := last.Time.Add(2 * time.Millisecond)
 		if m.Time.Before(earliest) && earliest.Sub(m.Time) < maxClockStep {
 			m.Time = earliest
@@ -92,13 +91,11 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the restore points ([series.Mark]) for the backup file that comes after the file o. The argument last is the final
-// one.
-//
-// A point with o's last log index is kept if its time is after the end of o. It shows that the cluster was idle until then. A restore
-// would otherwise mistake the idle time for missing data.
+// following returns the restore points to store in the next log backup. Pass the previous backup file, and the last point to include.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
+		// Keep a point that repeats the previous file's last index with a later time. It tells a restore that the cluster was idle, and
+		// that no data is missing.
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
 	})
 }
@@ -120,13 +117,13 @@ func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	return append(marks, last)
 }
 
-// timeOf chooses a timestamp for the snapshot at the given log index. The timestamp is after all writes in the snapshot, and before the
-// times that l holds for later log indexes.
+// timeOf chooses a timestamp for the snapshot at the given log index. All writes in the snapshot are older than the timestamp.
 //
-// Pass the time at which the snapshot was requested, and a [series.Mark] that was recorded after the snapshot.
+// Pass the time of the snapshot request, and a restore point that was recorded after the snapshot.
 func (l *markList) timeOf(index uint64, began time.Time, last series.Mark) time.Time {
 	marks := l.between(index, last)
 	if first := marks[0]; first.Index > index && !first.Time.Before(began.Round(0)) {
+		// Date the snapshot just before the next restore point, so that timestamps stay in log order.
 		return first.Time.Add(-time.Millisecond)
 	}
 	return last.Time

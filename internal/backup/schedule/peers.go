@@ -154,9 +154,8 @@ func (s *scheduler) retention(ctx context.Context) (_ *series.Retention, known b
 	return retentionOf(new(s.peers.inherited(kv.BackupSchedule{}))), true
 }
 
-// borrowRecipients takes the public keys for backup encryption from another member, if this leader has none. If earlier backups are
-// encrypted, it waits for members whose settings are still unknown. This prevents accidental unencrypted backups. It returns false if
-// ctx ends or the leadership is lost.
+// borrowRecipients takes the public keys for backup encryption from another member, if this leader has none. It returns false if ctx
+// ends or the leadership is lost.
 func (t *term) borrowRecipients(ctx context.Context) bool {
 	for t.borrows {
 		t.peers.refresh(ctx)
@@ -174,6 +173,7 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 				err = errors.New("the cluster was restored from encrypted backups, but no member has a recipient; " +
 					"set --backup-recipient, or store a schedule with --no-encryption")
 			case mayExist:
+				// A member whose settings are unknown may have the keys. If earlier backups are encrypted, keep waiting for it.
 				err = t.checkPlain(ctx, unknown)
 			}
 			t.result(ctx, encrypting, err)
@@ -190,8 +190,8 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 	return true
 }
 
-// checkPlain guards against turning off backup encryption by accident. Call it before an unencrypted backup. It returns an error if the
-// newest stored backup is encrypted. The last argument names the members whose backup settings are unknown, for the error message.
+// checkPlain returns an error if the newest stored backup is encrypted. Call it before making an unencrypted backup, so that encryption
+// is not turned off by accident.
 func (t *term) checkPlain(ctx context.Context, unknown []string) error {
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
 	if err == nil && branches.Latest().Newest().Keys != 0 {

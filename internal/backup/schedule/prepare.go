@@ -19,8 +19,8 @@ const prepareTimeout = 20 * time.Second
 func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
 	next := old
 	confirmed := c.Confirm || c.Destination != nil
-	// Detect a backup schedule that was removed while the cluster's feature level was below 4. At those levels, a removal also erases
-	// the settings for interval, encryption and retention. From level 4 on, it keeps them.
+	// Detect a removed backup schedule whose settings are lost. Before feature level 4, a removal also erased the interval, encryption
+	// and retention.
 	removedWithoutTrace := old.Destination == "" && old.Version > 0 && old.Interval == 0
 	switch {
 	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):
@@ -85,8 +85,7 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	return next, next.Check()
 }
 
-// statesProtection reports whether c fully specifies the encryption and the retention of backups. If so, the new schedule does not need
-// the members' local settings for them.
+// statesProtection reports whether the change specifies all settings for backup encryption and retention.
 func statesProtection(c *kv.BackupScheduleChange) bool {
 	statesCalendar := c.KeepDaily != nil && c.KeepWeekly != nil && c.KeepMonthly != nil
 	statesAllPeriods := c.KeepAll != nil && statesCalendar

@@ -18,11 +18,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// markerText is the content of a marker file, which has a random name. Members that see the same marker file know that they share one
-// backup directory. Equal paths on different machines would not prove this.
-//
-// A member that finds no marker file creates one. It then lists the directory again, because another member may have created one at the
-// same time.
+// markerText is the content of a marker file, whose random name identifies a backup directory. Members that see the same file know that
+// they share the directory. Equal paths on different hosts would not prove this.
 const markerText = "The members of a Concord cluster recognize this storage by the name of this file. Do not delete it.\n"
 
 // maxMarkers limits how many marker files a member reports after it has tested the backup storage. Members compare these files to see
@@ -63,16 +60,14 @@ func (r *Runner) probe(cfg *Config, marker, purpose string) probe {
 	}
 }
 
-// run tests the backup destination. The destination contains marker files that identify it. run returns their sorted names, so that
-// members can tell whether they share the same storage.
-//
-// A hung file server can block a call forever. The test therefore has its own goroutine, so that run can return when ctx ends.
+// run tests the backup destination. It returns the sorted names of the files that identify the destination; see markerText.
 func (p probe) run(ctx context.Context) ([]string, error) {
 	type result struct {
 		markers []string
 		err     error
 	}
 	done := make(chan result, 1)
+	// Test in a goroutine, because a hung file server can block a call forever.
 	go func() {
 		if !destination.IsURL(p.store.String()) && destination.IsPrivate(p.store.String()) {
 			done <- result{err: fmt.Errorf("%v is in a private temporary directory, which systemd deletes when the service stops", p.store)}
@@ -123,6 +118,7 @@ func (p probe) markers(ctx context.Context) ([]string, error) {
 	if err := p.putMarker(ctx, strings.ToLower(rand.Text())); err != nil {
 		return nil, err
 	}
+	// List again, because another member may have created a marker file at the same time.
 	names, err = p.listMarkers(ctx)
 	if err == nil && len(names) == 0 {
 		err = fmt.Errorf("%v does not list an object that was just written", p.store)

@@ -72,11 +72,8 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// serverMarker is a special value for the field Marker of a backup schedule: the S3 bucket is not at AWS. It cannot be confused with
-// normal values, which contain no dot.
-//
-// With this value, only members with a configured S3 endpoint may upload. Other members would default to AWS, where a stranger may own
-// a bucket with the same name.
+// serverMarker in a backup schedule's Marker field means that the S3 bucket is not at AWS. Normal values of that field never contain a
+// dot.
 const serverMarker = "other.server"
 
 // takeServerMarker removes the prefix serverMarker from s.Marker, and reports whether the prefix was present. The prefix means that the
@@ -142,10 +139,7 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	group.Wait()
 }
 
-// config converts a backup schedule to a Config. The intervals in the result are valid even after an error. If otherServer is true, the
-// S3 bucket is outside AWS, so this member must have a custom S3 endpoint.
-//
-// Errors never quote the public keys in s.Recipients, because a user may have entered a private key by mistake.
+// config converts a backup schedule to a Config. The intervals in the result are valid even after an error.
 func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err error) {
 	cfg = Config{
 		Interval: s.Interval, Retention: retentionOf(s), Logger: r.Logger,
@@ -153,12 +147,14 @@ func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err
 	}
 	cfg.Recipients, err = archive.ParseRecipients(s.Recipients)
 	if err != nil {
+		// Never quote the recipient here. The user may have entered a private key by mistake.
 		return cfg, fmt.Errorf("invalid recipient: %w", err)
 	}
 	cfg.Store, err = r.Open(s.Destination)
 	if err != nil {
 		return cfg, fmt.Errorf("invalid destination: %w", err)
 	}
+	// Without an S3 endpoint, this member would upload to AWS, where a stranger may own a bucket with the same name.
 	if _, atAWS := destination.AtAWS(cfg.Store); atAWS && otherServer {
 		return cfg, errors.New("the bucket is not at AWS, but this member has no S3 endpoint: copy the S3 settings of the other members")
 	}

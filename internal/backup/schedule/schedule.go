@@ -165,8 +165,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// If the applied index is unchanged, there were no new writes, and the linearizable read below can be skipped. But a member
-		// that knows no leader, or whose process was suspended, may have missed writes. It must do the read.
+		// Skip the linearizable read below if the cluster is idle. A member cannot tell that from its applied index if it has no leader
+		// or was just suspended.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
 			extended := s.marks.extend(applied, now)

@@ -25,14 +25,12 @@ const (
 )
 
 // term is the state of the leader's backups during one Raft term. Only the goroutine of [scheduler.lead] may change its fields.
-//
-// Full backups and inspections (see inspectionState) run on other goroutines, so that log uploads can continue. To change a field, they
-// send a function to the channel term.results.
 type term struct {
 	// Set by lead, then read only.
 	*scheduler
 	cluster kv.ClusterID
 	number  uint64
+	// Slow tasks run in the background, so that log uploads can continue. To change a field, they send a function to this channel.
 	results chan func()
 	group   sync.WaitGroup
 
@@ -103,16 +101,16 @@ func (t *term) interrupted(ctx context.Context, err error) bool {
 func (t *term) step(ctx context.Context) {
 	t.receive()
 	fullWasDue := t.listed && t.fullDue()
-	// Upload log entries early if the Raft log may soon discard them, so that the backups have no gap. Each new snapshot discards the
-	// entries up to the previous snapshot. A full backup triggers such a snapshot too.
+	// Upload log entries early if the Raft log may soon discard them.
 	_, snapshot := t.member.Indexes()
+	// Each new snapshot discards the entries up to the previous one. A full backup takes a snapshot too.
 	entriesAtRisk := snapshot > t.uploaded.Last || fullWasDue
 	urgent := entriesAtRisk && t.linked && !t.report.fails(uploading)
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// Pending log entries should be uploaded before a full backup starts. So start it only if it was already due before the upload
-	// above; otherwise it waits for the next call of step. Do not wait if the stored backups are incomplete.
+	// A full backup that has only just become due waits for the next step, so that pending log entries are uploaded first. If the
+	// stored backups are incomplete, it starts at once.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)

@@ -73,8 +73,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 // ran at the same time.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since returns the given branch of backups and all later branches, in two lists. The branches in "sequence" were written one after
-// another, starting with the given one. Those in "copies" were written in parallel to them, by copies of the cluster.
+// Since splits the backups from the given Series onward into two lists. The first has the backups that the cluster itself wrote. The
+// second has those of clones that ran at the same time.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {
@@ -103,9 +103,8 @@ func (s *Series) start() time.Time {
 	return s.Fulls[0].From
 }
 
-// Follows reports whether the cluster of b has succeeded an earlier cluster, as after a restore. That is the case if b's backups start
-// after the earlier cluster's backups have ended. An overlap shorter than MaxSilence is tolerated. A longer one means that both
-// clusters ran at the same time.
+// Follows reports whether this cluster's backups start after those of the earlier cluster have ended, as after a restore. An overlap
+// shorter than MaxSilence is tolerated.
 func (b Branches) Follows(earlier Branches) bool {
 	began := b[0].start()
 	earlierEnd := earlier.Latest().Newest().To

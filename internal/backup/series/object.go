@@ -133,8 +133,7 @@ type leftover struct {
 	term uint64
 }
 
-// ListAll returns the backups in a store, with one element for each cluster. The cluster with the newest backup is last. The result
-// contains no empty [Series].
+// ListAll returns the backups in a store, grouped by cluster. The cluster with the newest backup is last.
 func ListAll(ctx context.Context, store destination.Store) (all []Branches, err error) {
 	objects, err := store.List(ctx, "", "")
 	if err != nil {
@@ -161,8 +160,8 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but omits the Raft log backups that are older than the newest verified full backup. The last argument
-// selects the version of the log in which to look for that full backup; see [Branches]. If it is too high, the latest version is used.
+// ListRecent is like [List], but omits the log backups that are older than the newest verified full backup. It looks for that backup in
+// the given branch (see [Branches]). Pass math.MaxInt for the latest branch.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {

@@ -57,8 +57,8 @@ func (s *Series) Chain(base Object) []Object {
 	return append([]Object{base}, s.chain().follow(base, noLimit)...)
 }
 
-// End returns the last uploaded log file that can be replayed on top of the given backup without a gap; see [Series.Chain]. It also
-// returns the total size of the log files to replay. If there are none, it returns the given backup.
+// End returns the last file that a restore can reach from the given backup, which may be that backup itself. It also returns how many
+// bytes of log files the restore must replay.
 func (s *Series) End(base Object) (end Object, size int64) {
 	end = base
 	for _, upload := range s.chain().follow(base, noLimit) {
@@ -80,9 +80,9 @@ type Period struct {
 	end Object // the last object
 }
 
-// Periods returns the time spans within which the cluster can be restored, in log order; see [Period]. The second result lists the
-// uploaded log files that belong to no period, because earlier entries are missing. Periods reads only the names of the backup files,
-// not their content.
+// Periods returns the time spans that the backups can restore, in log order. It looks only at file names.
+//
+// afterGap lists the log backups that cannot be replayed because earlier entries are missing.
 func (s *Series) Periods() (periods []Period, afterGap []Object) {
 	c := s.chain()
 	var starts []uint64 // the log index at which each period starts

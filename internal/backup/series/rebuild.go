@@ -28,9 +28,8 @@ type Reader struct {
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
-	// UnknownUntil is normally zero. It is set if the backups do not say exactly when some changes were made, only that it was between
-	// Rebuilt.Time and UnknownUntil. The rebuilt state may lack these changes, even if they were made before the requested restore
-	// time.
+	// UnknownUntil is zero unless the rebuilt state may lack changes from before the requested time. The backups then only show that
+	// these changes were made between Rebuilt.Time and UnknownUntil.
 	UnknownUntil time.Time
 	// Ambiguous is true if the clock of a member was wrong, with the result that more than one state matches the requested time.
 	Ambiguous bool
@@ -106,8 +105,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// Skip a full backup that may contain changes from after the requested time. A backup with a later timestamp is still usable if
-		// all its log entries precede those of the restore target.
+		// Skip a full backup that may contain changes from after the requested time. A backup that precedes the target in the log is
+		// safe, whatever its timestamp says.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -143,9 +142,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	return nil, &LimitError{Cause: skipped[0]}
 }
 
-// NewestReadable rebuilds the cluster's newest state from its backups. If a backup file that it needs is damaged or cannot be
-// decrypted, it falls back to the newest state that it can rebuild, and also returns the error. The state is nil if it can rebuild
-// none.
+// NewestReadable rebuilds the newest cluster state that the readable backups allow, or returns nil. If it had to fall back to an older
+// state, it returns both that state and an error.
 func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 	for !r.Series.Empty() {
 		b, err := r.Rebuild(ctx, time.Time{})
@@ -156,8 +154,7 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// The rebuild may have failed because the decryption key of the newest full backup is missing. Older backups may use other
-		// keys. So drop all backups that use the same keys as that backup, and retry with the rest.
+		// A decryption key may be missing. Try again with only the backups that were encrypted differently from the newest full backup.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -175,12 +172,11 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the log position at which a restore to the given time must stop. It searches the backup file target.Object. For a
-// full backup, the result has no state hash.
-//
-// If the backups do not cover the time, findStop returns an error, together with a position that the caller can still try.
+// findStop returns the log position at which a restore to the given time must stop. Even with an error, it returns a position that the
+// caller can try.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
+	// Only log backups list exact positions with state hashes. For a full backup, the hash stays 0.
 	if !target.Full {
 		var marks []Mark
 		marks, err = r.marks(ctx, target.Object)
@@ -214,16 +210,14 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 	return marks, err
 }
 
-// maxMarkAge is the tolerance of a point-in-time restore. The restore counts as exact if the restored state is at most maxMarkAge older
-// than the requested time. A small value is enough, because members record a restore point ([Mark]) every second, and at the end of an
-// idle period.
+// maxMarkAge is how much older than the requested time a restored state may be and still count as exact. Members record a restore point
+// every second, so a small value is enough.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil detects that a restore to the requested time may miss changes. It then returns the time of the next restore point,
-// otherwise zero.
+// unknownUntil checks whether the requested time lies in a period for which the backups do not know when changes were made. It returns
+// the end of that period, or zero.
 //
-// The sign is a long period without restore points although the cluster was not idle. The member that makes backups may have been down
-// or disconnected, and has then recorded the changes of that period with a later time.
+// For example, a member that was disconnected timestamps the changes that it has missed only when it catches up.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
@@ -273,9 +267,8 @@ func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 	})
 }
 
-// advance updates the restored state b to the log index stop.Index. It applies the log entries that were uploaded after the given full
-// backup. On the way, it verifies b against the state hashes stored in the backups. Even after an error, b.Time is the time of the last
-// verified state.
+// advance replays backed-up log entries up to stop.Index, and verifies the state hashes on the way. Even after an error, b.Time is the
+// time of the last verified state.
 func (r *Reader) advance(ctx context.Context, b *Rebuilt, base Object, stop Mark) error {
 	if err := r.replay(ctx, b, r.Series.chain().follow(base, stop.Index), stop.Index); err != nil {
 		return err
@@ -326,9 +319,8 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	// The restore has all entries that it needs. Skip the rest of the file, so that damage there cannot fail the restore. An earlier
-	// attempt may have found such damage, and told the user that a restore up to here works ([LimitError]). Only [Reader.Verify] reads
-	// to the end.
+	// Skip the rest of the file, so that damage in unneeded entries cannot fail the restore. [LimitError] promises users that they can
+	// restore up to the damage.
 	if last < noLimit {
 		return nil
 	}

@@ -52,14 +52,12 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 	return names
 }
 
-// oldestBase returns the oldest full backup that must be kept for point-in-time restores. The backups must be sorted, newest first. The
-// parameter "all" is the retention period, counted back from the newest backup.
-//
-// A gap between two backups uses up at most 2*interval of this period. Otherwise, one long outage or clock jump could make all older
-// backups expire.
+// oldestBase returns the oldest full backup that is needed to cover the given retention period. The backups must be sorted, newest
+// first.
 func oldestBase(verified []Object, all, interval time.Duration) Object {
 	i := 0
 	for ; all > 0 && i+1 < len(verified); i++ {
+		// Count at most two intervals between backups, so that one long outage or clock jump cannot make all older backups expire.
 		all -= min(max(verified[i].To.Sub(verified[i+1].To), 0), 2*interval)
 	}
 	return verified[i]

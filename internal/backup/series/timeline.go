@@ -20,13 +20,13 @@ type moment struct {
 	ambiguous bool
 }
 
-// timeline lists the points in time to which the given backup files can restore the cluster, in log order. Most times are taken from
-// the file names. Exact times ([Mark]) are downloaded only for files that may cover the requested time.
+// timeline lists the points in time that the given backup files can restore, in log order.
 func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (moments []moment) {
 	for _, o := range objects {
 		spans := !o.From.After(at) && o.To.After(at)
 		clockWasSetBack := o.From.After(o.To)
 		var marks []Mark
+		// Download a file's exact times only if it may cover the requested time. For other files, the times in the name are enough.
 		if spans || clockWasSetBack {
 			marks, _ = r.marks(ctx, o) // findStop reports the error if the state needs this upload
 		}
@@ -52,9 +52,8 @@ const maxClockSkew = time.Minute
 // withoutClocksAhead removes the restore points whose timestamps come from a clock that was ahead. It detects them by a forward jump in
 // time, followed by a backward jump of at most the same size. For example, from 10:00, 15:00, 15:01, 10:02 it removes 15:00 and 15:01.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// rising holds the indexes in kept of the restore points whose times increase. Only these points are searched for forward jumps.
-	// For example, in 10:00, 5:00, 10:02, the point 5:00 is from a clock that was behind. It is not in rising, so the step to 10:02 is
-	// no jump.
+	// This slice holds the positions in the result at which the time keeps increasing. For example, in 10:00, 5:00, 10:02 it skips
+	// 5:00, so that the step to 10:02 is not mistaken for a forward jump.
 	var rising []int
 	for _, m := range moments {
 		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
@@ -94,23 +93,18 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier detects that the clock was set back between backups. It reports whether a restore point that precedes target in the log
-// has a timestamp after the requested time.
-//
-// It ignores timestamps later than that of the last restore point. Otherwise, a clock that was once a year ahead would cause warnings
-// for a year.
+// passedEarlier reports whether the clock had already passed the requested time before the target state was recorded. That means that
+// the clock was set back.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
+	// Ignore timestamps beyond the last restore point, or a clock that was once a year ahead would cause warnings for a year.
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
 		return m.index < target.index && m.time.Sub(at) > maxClockSkew && !m.time.After(end)
 	})
 }
 
-// lastPass returns the restore point that was current at the given time. If the clock was set back, it can pass that time more than
-// once, and the last pass counts.
-//
-// A pass does not count if the clock was behind and only jumped forward over that time. The restore point before such a jump contains
-// writes that are newer than its timestamp.
+// lastPass returns the restore point that was current at the given time. If that time occurred twice because a clock was set back, the
+// later occurrence wins.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
@@ -123,6 +117,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 				continue
 			}
 		}
+		// Skip this point if its clock was behind and then jumped over the requested time. It contains writes that are newer than its
+		// timestamp.
 		jumps := until.Sub(m.time) > MaxSilence
 		wasBehind := ok && target.time.Sub(m.time) > maxClockSkew
 		if !jumps || !wasBehind {

@@ -46,8 +46,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 			}
 			b.Close()
 		}
-		// Skip an older backup if its decryption key is not available. The error alone does not prove this, because a damaged
-		// encryption header causes the same error. So the fingerprints in the backup's file names must also show other keys.
+		// These errors can mean a missing key or a damaged encryption header. The key fingerprints in the file names tell the two cases
+		// apart.
 		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
 		switch {
 		case lacksKey && !isLast && slices.ContainsFunc(append(logs, base), hasOtherKeys):

@@ -211,8 +211,8 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 }
 
 func checkDifferentClusters(ctx context.Context, source, target *client.Client, key []byte) error {
-	// Read from the target cluster before calling Status, because a read makes the client switch to an endpoint that responds, whereas
-	// Status uses only the current endpoint. The client of the source cluster has already made a read.
+	// Read first, so that the target client switches to an endpoint that responds. Status does not fail over. The source client has
+	// already made a read.
 	if _, err := target.Range(ctx, kv.Range{Key: key, CountOnly: true}); err != nil {
 		return err
 	}

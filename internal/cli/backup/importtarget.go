@@ -11,9 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// whileTargetRemains runs an import, and aborts it if the target cluster is restored or recreated in the meantime. The new cluster
-// would lack the keys that were already copied. The caller needs read permission for the given key, because a watch on it detects the
-// replacement.
+// whileTargetRemains runs an import, and aborts it if the target cluster is restored or recreated. That would lose the keys copied so
+// far. The caller needs read permission for the given key.
 func whileTargetRemains(ctx context.Context, target kv.Watcher, key []byte, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

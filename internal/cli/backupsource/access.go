@@ -25,8 +25,7 @@ type Machine struct {
 	// the machine has created new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
-	// Token is the root token found in KeysDir, or "". If the backup contains this token, the cryptographic keys in KeysDir belong to
-	// the backed-up cluster. If the backup lacks it, the restore revokes the root tokens of all other machines.
+	// Token is the root token found in KeysDir, or "". If the backup contains this token, KeysDir belongs to the backed-up cluster.
 	Token string
 	// Pod is true for a restore in a Kubernetes pod. A pod has no root token of its own. It takes the root token from its Kubernetes
 	// Secret, and registers that token in the cluster.
@@ -70,17 +69,16 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*ba
 	return state, nil
 }
 
-// settleAccess decides which credentials and permissions are valid in the restored cluster. To find later revocations, it also examines
-// backups other than the restored one.
+// settleAccess decides which credentials and permissions are valid in the restored cluster.
 //
-// The slice "others" must hold the newest state of each backup set in s.earlier, s.copies, s.later and s.following, in this order.
+// The slice "others" must hold the newest backed-up state for each element of s.earlier, s.copies, s.later and s.following, in this
+// order.
 func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// s.earlier holds the backups from before the cluster was restarted from old data; see [series.Branches]. That restart may have
-	// revived revoked credentials. They cannot be identified, because a credential that is missing in s.earlier may also have been
-	// created later. So only print a warning.
+	// A restart from old data may have brought back revoked credentials. They look the same as newly created ones, so only a warning is
+	// possible.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -106,13 +104,14 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// Normally, the restore revokes each credential that is missing from a later backup, such as l. With --newest-access, this
-		// would be wrong: the restored state has the newest credentials, and l may lack some only because they did not exist yet.
+		// With --newest-access, the restored state already has the newest credentials. Do not revoke one just because this backup is
+		// too old to contain it.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
 		ending.Later = append(ending.Later, l.access)
 	}
+	// If this host does not have the old cluster's keys, revoke the root tokens of the old cluster's hosts.
 	ending.Machines = o.Machine != nil && !o.Machine.Pod && !state.HasToken(o.Machine.Token)
 	ended, err := state.EndAccess(ending)
 	if err != nil { // a quota or an alarm must not prevent a restore
@@ -147,9 +146,6 @@ func lackingAccess(state *backup.State, later []laterState, now time.Time) (line
 }
 
 // takeNewestAccess replaces the restored credentials and permissions by those in the newest backup.
-//
-// Exception: the newest backup may come from a cluster that was restored from older data, and so never had a certain credential. Nobody
-// has revoked that credential, so it is kept.
 func takeNewestAccess(state *backup.State, own backup.Access, later []laterState, report *accessReport) error {
 	if len(later) == 0 {
 		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
@@ -160,6 +156,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 			newest = l.access
 			continue
 		}
+		// The later cluster may have been restored from older data. Keep the credentials that it never had, because nobody has revoked
+		// them.
 		var kept []string
 		newest, kept = l.access.WithUnseen(newest, own, *l.first)
 		report.list(fmt.Sprintf("This access is in no backup of the later cluster %v, and remains. End it again if you ended it there:",
@@ -168,9 +166,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation selects the newer backups that tell a restore which credentials were revoked in the meantime. The candidates are in the
-// argument "newest". A backup qualifies if it comes from the same cluster, or from a restored successor of that cluster. The selected
-// backups contain all revocations up to the returned time.
+// continuation selects the newer backups from which a restore can learn about revoked credentials. They include every revocation up to
+// the returned time.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -182,6 +179,7 @@ func (s *Selected) continuation(state *backup.State, own backup.Access, newest [
 			complete = complete && l.readable
 			continue
 		}
+		// Another cluster's backups count only if that cluster descends from this one through restores.
 		if l.access.Restored {
 			continues := func(earlier laterState) bool { return l.access.Continues(earlier.access) }
 			if !l.access.Continues(own) && !slices.ContainsFunc(later, continues) {
@@ -207,17 +205,17 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// The field "first" holds the credentials and permissions from this cluster's oldest backup. It is set only with --newest-access,
-	// and only if this cluster is a successor of the one being restored. It is nil if that backup is unreadable.
+	// This field holds the credentials and permissions in the oldest backup of a successor cluster. It is nil without --newest-access,
+	// or if that backup is unreadable.
 	first *backup.Access
 }
 
-// readFirst returns the credentials and permissions in the oldest full backup of r, or nil if that backup cannot be read. The error can
-// be ignored, because the restore tells the user about any credentials or permissions that are lost.
+// readFirst returns the credentials and permissions in the oldest full backup, or nil if it cannot be read.
 func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
 	}
+	// Errors can be ignored here, because the restore lists any lost credentials and permissions for the user.
 	b, err := r.Rebuild(context.Background(), r.Series.Fulls[0].To)
 	if err != nil {
 		return nil
@@ -299,8 +297,8 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// Always warn when saved cryptographic keys are reused, because a key rotation may have replaced them. The backup cannot rule this
-	// out. The rotation may have happened after the backup, or at a feature level that does not record rotations.
+	// Always warn when saved keys are reused, because they may have been rotated since. A backup does not show later rotations, and old
+	// feature levels record none at all.
 	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

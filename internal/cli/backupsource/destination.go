@@ -49,8 +49,7 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 
 // List returns the backups at a location, grouped by cluster. With --cluster-id, it returns only that cluster's backups.
 //
-// A cluster that was restarted from old data has several numbered sets of backups; see [series.Branches]. The result "branch" is the
-// number of the set that --cluster-id selects, or [AnyBranch].
+// It also returns the branch number in that flag (see [series.Branches]), or [AnyBranch] if there is none.
 func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
 	store, err := o.open(location)
 	if err != nil {
@@ -168,8 +167,7 @@ func (o *Options) OpenSeries(
 	return &series.Reader{Store: store, Series: s, Keys: keys, Progress: count}, count, nil
 }
 
-// WarnAboutBranch prints a warning if s is not the latest series of backups of its cluster. A cluster begins a new series when it starts
-// with an old copy of its data; see [series.Branches].
+// WarnAboutBranch warns the user if the cluster was restarted from old data after it made the backups in s; see [series.Branches].
 func WarnAboutBranch(stderr io.Writer, b series.Branches, s *series.Series) {
 	if latest := b.Latest(); s != latest {
 		fmt.Fprintf(stderr, "warning: %s does not continue %s: it started with an old copy of the data, and lacks the last changes before %s\n",

@@ -103,10 +103,9 @@ type Selected struct {
 	hasKey     bool      // a single backup is read with a key
 	recipients uint32    // the fingerprint of the encryption keys of the newest object in a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// A cluster begins a new set of backups, called a branch, whenever it starts from an old copy of its data; see [series.Branches].
-	//
-	// The field "earlier" reads the branches before the one being restored. The field "copies" reads later branches that were written
-	// by clones while the original cluster was still running.
+	// These fields read backups whose Raft log has diverged from the one being restored; see [series.Branches].
+	//   - earlier: backups from before the cluster was restarted from old data
+	//   - copies: backups of clones that ran at the same time as the cluster
 	earlier, copies []series.Reader
 	// The field "later" gives access to the backups of the same cluster that are newer than the state being restored.
 	later []series.Reader

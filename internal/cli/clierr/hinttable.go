@@ -11,9 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A hint is advice that is printed after a matching error. An error matches if errors.Is(err, hint.is) is true and its code equals
-// hint.code. A field with the zero value is not compared.
+// A hint is advice that is printed after a matching error.
 type hint struct {
+	// The hint applies to errors that wrap this error and have this code. A zero field matches any error.
 	is   error
 	code kv.Code
 	text string

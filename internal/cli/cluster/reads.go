@@ -56,8 +56,7 @@ func newClusterRetentionCommand(std cmdutil.Streams) *cobra.Command {
 	}, "time", "size")
 }
 
-// readRulesCommand turns cmd into a command that shows or changes the retention of old revisions. It adds a flag for the time limit and
-// one for the size limit, with the given names. If cmd has the flag --leader-reads, the command applies that setting too.
+// readRulesCommand turns cmd into a command that shows or changes the cluster's read settings, such as how long old revisions are kept.
 func readRulesCommand(std cmdutil.Streams, cmd *cobra.Command, timeFlag, sizeFlag string) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var history time.Duration

@@ -145,10 +145,10 @@ func (r *recoveryResult) text(dir string) string {
 	return b.String()
 }
 
-// startText tells the user how to start the recovered member. A member of a named cluster must be started in the same way as before. It
-// needs settings and keys that are not in the data directory.
+// startText tells the user how to start the recovered member.
 func (r *recoveryResult) startText(name, dir string) string {
 	if r.Member.ClusterName != "" {
+		// This member needs settings and keys that are not in its data directory, so the exact command is unknown.
 		return "as before, with the same settings: start its service, " +
 			"or repeat its 'concord init --start', 'concord join' or 'concord serve'."
 	}

@@ -184,10 +184,10 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	}
 }
 
-// hasUnknownCreator reports whether t grants any access and cannot be traced to the machine that created it. Tokens from before feature
-// level 3 cannot be traced. Neither can tokens whose creator used a root token that is not tied to a machine.
+// hasUnknownCreator reports whether the token grants access, but cannot be traced to the host that created it.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
+	// Tokens from before feature level 3 record no creator. A creator that is just "root" does not identify a host either.
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)
 	return hasRights && unknown && t.MachineName() == "" && !t.OfFirstMachine()
 }

@@ -36,11 +36,11 @@ const (
 )
 
 func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
-	// Reversible is always true, because an upgrade does not raise the cluster's feature level. ClusterLevel starts at 1, because
-	// members that support only level 1 do not report a level.
+	// An upgrade is always reversible, because it does not raise the cluster's feature level.
 	a := upgradeAdvice{Reason: reasonNotToReplace(s), ClusterLevel: 1, ProgramLevel: programLevel, Reversible: true}
 	for i := range s.Members {
 		if r := s.Members[i].Report; r != nil {
+			// Members that support only feature level 1 report no level, so 1 is the default.
 			a.ClusterLevel = max(a.ClusterLevel, r.ClusterLevel)
 		}
 	}

@@ -126,8 +126,7 @@ type State struct {
 
 // Children is like [client.Client.Children].
 func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
-	// A past revision may be compacted, so read it through s instead of s.client. s falls back to the cluster's history, and records
-	// which values are missing there.
+	// A past revision may be compacted. Unlike the plain client, State can still read it from the on-disk history.
 	if r.Revision != 0 {
 		return kv.Children(ctx, s, r)
 	}

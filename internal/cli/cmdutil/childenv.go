@@ -30,8 +30,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
-	// Without connection variables in its environment, the child process would fall back to a saved profile. To prevent this when only
-	// flags have configured the connection, export the endpoints even if they are the default ones.
+	// If only flags configure the connection, export even the default endpoints. A child process that sees no connection variable would
+	// use a saved profile.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
 	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)
@@ -121,9 +121,8 @@ func absolute(path string) string {
 	return path
 }
 
-// ProfileVariables returns environment variables that make a child process connect to the same cluster as this command; see
-// [Env.ConnectionVariables]. Without them, the child could use a saved connection profile for another cluster. The result is nil if no
-// profile is saved or in use.
+// ProfileVariables returns environment variables that keep a child process from using the connection profile of another cluster. It
+// returns nil if there are no profiles.
 func (env *Env) ProfileVariables() []string {
 	if p, _ := env.Profile(); p == nil && len(profile.Names()) == 0 {
 		return nil

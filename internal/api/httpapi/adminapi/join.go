@@ -119,11 +119,7 @@ func (c *JoinConfig) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.
 
 const newToken = "run 'concord cluster invite' on a member for a new token"
 
-// keysFor returns the cluster's secrets for a joining machine. It fails if the certificate authority (CA) was replaced after the join
-// token was created.
-//
-// To detect this, it compares the current CA with the CA hash in token.Pin. A client cannot forge this hash, because any change makes
-// the token invalid; see [invitation.Token.Entries].
+// keysFor returns the cluster's secrets for a host that joins with the given token.
 func (c *JoinConfig) keysFor(token *invitation.Token) (JoinKeys, error) {
 	keys, err := c.Keys()
 	if err != nil {
@@ -136,6 +132,8 @@ func (c *JoinConfig) keysFor(token *invitation.Token) (JoinKeys, error) {
 	if err != nil {
 		return JoinKeys{}, c.keysError(err)
 	}
+	// Reject a token that was created for an earlier CA. A client cannot change the token's CA hash without making the token invalid;
+	// see [invitation.Token.Entries].
 	if authority.Pin() != token.Pin {
 		return JoinKeys{}, kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token belongs to an authority that was replaced"), newToken)
 	}
@@ -219,9 +217,9 @@ func (c *JoinConfig) checkName(ctx context.Context, name string) (members []wire
 	return members, nil
 }
 
-// asInvitation runs the callback with the permissions of a join token. A join token for n uses is stored as n access tokens.
-// asInvitation tries the given access tokens in order, until the cluster accepts one.
+// asInvitation runs the callback with the permissions of a join token.
 func (c *JoinConfig) asInvitation(ctx context.Context, unused []kv.TokenID, change func(context.Context, kv.TokenID) error) error {
+	// The cluster stores one access token for each remaining use of the join token. Find one that is still valid.
 	for _, id := range unused {
 		caller, err := c.Capabilities.Auth.TokenCaller(ctx, id)
 		if err == nil {

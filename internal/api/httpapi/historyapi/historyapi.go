@@ -85,13 +85,14 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// stateRevision returns the revision that an HTTP request asks for, or 0 if it asks for none. The last two arguments are names of query
-// parameters: one for a revision number, and one for a time. stateRevision also fails if p has recorded an earlier parsing error.
+// stateRevision returns the revision that a request selects by number or by time, or 0 if it selects none. The last two arguments name
+// the query parameters to read.
 func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.Revision, error) {
 	number, t := kv.Revision(p.Positive(rev)), p.time(at)
 	if p.Has(rev) && p.Has(at) {
 		p.fail("set one of them", "the parameters %q and %q cannot be combined", rev, at)
 	}
+	// This also reports errors in parameters that the caller has parsed earlier.
 	if err := p.Err(); err != nil || !p.Has(at) {
 		return number, err
 	}

@@ -104,8 +104,7 @@ func (s *pastStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, erro
 
 const gapHeader = "Concord-History-Gap"
 
-// clockInterval limits how often [clock] asks for the cluster time, which costs a log entry. In between, clock adds the elapsed local
-// time to the last result.
+// clockInterval limits how often [clock] asks the cluster for the current time. Each request costs a log entry.
 const clockInterval = time.Second
 
 // clock provides the current cluster time. The timestamp of the last log entry is not sufficient:

@@ -110,9 +110,7 @@ func (c *conditions) allow(k *kv.KeyValue) bool {
 	return (!c.ifMatch.set || c.ifMatch.contains(k.ModRevision)) && !c.ifNoneMatch.contains(k.ModRevision)
 }
 
-// compares converts the conditions to the comparisons of a transaction. This is impossible if the
-// header If-Match lists several revisions, because a transaction cannot combine comparisons with
-// OR. In that case, the result named single is false.
+// compares converts the HTTP preconditions to the comparisons of one transaction. It returns false if that is impossible.
 func (c *conditions) compares(key []byte) (out []kv.Compare, single bool) {
 	mod := func(relation kv.Relation, rev kv.Revision) {
 		out = append(out, kv.Compare{Key: key, Target: kv.CompareMod, Relation: relation, Number: int64(rev)})
@@ -122,6 +120,7 @@ func (c *conditions) compares(key []byte) (out []kv.Compare, single bool) {
 	case m.any:
 		mod(kv.Greater, 0)
 	case len(m.revisions) > 1:
+		// Matching any of several revisions needs an OR, which transactions do not have.
 		return nil, false
 	case len(m.revisions) == 0 || m.revisions[0] <= 0: // no key has this ETag
 		mod(kv.Less, 0)
@@ -176,9 +175,8 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// After a failed comparison, the transaction is retried with the same request ID. The store would answer that retry with
-			// its cached first result, but it does not cache errors. So make the failure branch cause an error, by a put with a
-			// nonexistent lease.
+			// Turn a conflict into an error, by writing with a lease that does not exist. The store caches results by request ID, but
+			// not errors. A cached conflict would make every retry fail too.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)

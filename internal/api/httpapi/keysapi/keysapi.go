@@ -105,8 +105,7 @@ func (a *api) readParams(ctx context.Context, p *httpapi.Params) (rev kv.Revisio
 	return rev, level, p.Err()
 }
 
-// appendKey appends k to out as a JSON object. It computes the key's remaining TTL from "now", the current cluster time. If that time
-// is 0, it omits the remaining TTL.
+// appendKey appends k to out as a JSON object. Pass the store's current time to include the key's remaining TTL, or 0 to omit it.
 func appendKey(out []byte, k *kv.KeyValue, now kv.Time, value bool) []byte {
 	return append(appendFields(append(out, '{'), k, now, value), '}')
 }

@@ -2,9 +2,7 @@ package keysapi
 
 import "github.com/concord-kv/concord/kv"
 
-// merge combines the watches of several key ranges into one stream, in revision order. Changes with the same revision become one event.
-// Each call adds the batch b from the watch s, and blocks until b is delivered. So at most one batch per range is in memory. The caller
-// holds mu.
+// merge adds a batch from the watch of one key range to the client's stream, in revision order. The caller holds mu.
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
 		s.synced = max(s.synced, b.Revision)
@@ -15,6 +13,7 @@ func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	}
 	s.pending = b
 	s.synced = b.Revision - 1
+	// Block until the batch is delivered, so that at most one batch per range is in memory.
 	for s.pending != nil {
 		if !ws.deliverPending(false) {
 			return false
@@ -35,9 +34,8 @@ func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	return true
 }
 
-// deliverPending sends the buffered events of a stream that watches several key ranges. A revision is sent only after all ranges have
-// reached it. If there is nothing to send and the argument is true, a progress event is sent. The result is false if the stream has
-// ended.
+// deliverPending sends the buffered events of each revision that all watched key ranges have reached. It returns false if the stream
+// has ended.
 func (ws *watch) deliverPending(progress bool) bool {
 	for {
 		rev, complete := ws.nextRevision()
@@ -57,6 +55,7 @@ func (ws *watch) deliverPending(progress bool) bool {
 		}
 		progress = false
 	}
+	// There were no events, so only tell the client how far the watch has advanced.
 	if progress {
 		return ws.deliver(ws.synced(), nil, true) == nil
 	}

@@ -102,8 +102,7 @@ func (ws *watch) eventID(rev kv.Revision) string {
 // rangeBytes is the approximate number of bytes of memory that a watch of one key range uses.
 const rangeBytes = 1 << 10
 
-// memory estimates how many more bytes this stream needs than a simple watch, which has one key range and no filter. It returns 0 if
-// the difference is less than rangeBytes.
+// memory estimates how many more bytes this stream needs than a plain watch of one key range. Small differences count as 0.
 func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	n := int64((len(ranges)-1)*rangeBytes + 3*len(r.URL.RawQuery)) // the keys are copied
 	if ws.selection.Where != nil {
@@ -120,10 +119,7 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	return n
 }
 
-// open starts the event stream. The caller holds mu.
-//
-// If "resumed" is true, the stream continues after the given revision. If "initial" is true, the stream first sends the current keys.
-// If both are true, the keys are sent only if the revision is compacted or in the future.
+// open starts or resumes the event stream. The caller holds mu.
 func (ws *watch) open(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange, initial, resumed bool, after kv.Revision) error {
 	if initial && !resumed {
 		return ws.beginWithState(w, r, ranges)
@@ -133,6 +129,8 @@ func (ws *watch) open(w http.ResponseWriter, r *httpapi.Request, ranges []keyRan
 		start = min(after, math.MaxInt64-1) + 1
 	}
 	err := ws.follow(r, ranges, start)
+	// If the stream cannot resume, start over by sending all current keys. Do so only for a client that has asked for the initial
+	// state.
 	if initial && (errors.Is(err, kv.ErrCompacted) || errors.Is(err, kv.ErrFutureRevision)) {
 		return ws.beginWithState(w, r, ranges)
 	}

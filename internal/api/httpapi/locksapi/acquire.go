@@ -71,16 +71,15 @@ func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wir
 	return renewed(ctx, p, name, h)
 }
 
-// withSeed acquires a lock for an HTTP request that can be retried. All retries share one lease, whose ID is derived from the request
-// ID (seed).
-//
-// The lease is created only once the lock is found free. This avoids leftover leases: a failed attempt cannot revoke the lease, because
-// a retry may be using it.
+// withSeed acquires a lock for an HTTP request that can be retried. The lease ID is derived from the seed, so all retries share one
+// lease.
 func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
 	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
 		return l, err
 	}
+	// Create the lease only now that the lock was found free. A failed attempt must leave the lease behind, because a retry may be
+	// using it.
 	_, err := s.Grant(ctx, kv.Grant{ID: q.lease, TTL: cmp.Or(q.ttl, coord.DefaultTTL)})
 	if err != nil && !errors.Is(err, kv.ErrLeaseExists) {
 		return wire.Lock{}, err
@@ -110,8 +109,8 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			// Switch to the new lock's lease, which the deferred Close may revoke. No other lock uses this lease, because package coord
-			// gives each lock its own lease if ctx carries a user's identity.
+			// Let the deferred Close handle the new lease. Revoking it cannot release another lock, because package coord does not
+			// share leases between locks that it acquires on behalf of a user.
 			lease = l.Lease()
 		}
 	}

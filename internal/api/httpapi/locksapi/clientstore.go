@@ -24,8 +24,7 @@ type clientStore struct {
 	// provisional is true if the key of the lock gets a short TTL in addition to its lease while the client waits.
 	// [clientStore.confirm] removes this TTL after the lock is acquired.
 	provisional bool
-	// put is the write that created the lock key, without the short TTL that the key can have while the client waits. Repeating this
-	// write removes that TTL. put is nil before the first write.
+	// put is the write that created the lock key, minus any TTL. Repeating it removes the key's TTL. It is nil before the first write.
 	put    atomic.Pointer[kv.Op]
 	retain atomic.Bool // do not revoke the lease, because the client holds the lock
 }

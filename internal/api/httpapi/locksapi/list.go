@@ -59,8 +59,7 @@ func clients(ctx context.Context, s httpapi.Store, prefix string, selected func(
 	return out, err
 }
 
-// clientText returns len(k.Key)+len(k.Value) if k is the key of a lock holder or waiter, and otherwise 0. Such a key is recognized by
-// the lease ID at its end.
+// clientText returns how many bytes a list of locks keeps from k. It is 0 unless k belongs to a lock holder or waiter.
 func clientText(k *kv.KeyValue) int {
 	if _, ok := lockkey.Name(k.Key, k.Lease); !ok {
 		return 0

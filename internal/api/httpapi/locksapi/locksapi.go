@@ -148,9 +148,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// A retry of this request must get the first attempt's result. If the transaction ran again, it would fail, because Revoke
-		// below releases the lock. The store remembers results only for writes, so make the transaction a write by adding a delete that
-		// never runs.
+		// Add a delete that never runs, because the store caches only the results of writes. A retry needs the cached result: it would
+		// otherwise fail, as the lock is already released.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)

@@ -10,25 +10,24 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// While an HTTP client waits for a lock, its lock key has the short TTL provisionalTTL. The member renews this TTL every
-// refreshInterval, so the key soon disappears if the member fails.
+// While an HTTP client waits for a lock, its key has a short TTL that the member keeps renewing. If the member crashes, the key soon
+// expires.
 //
-// The key's lease alone is not enough. It can last hours, and the client cannot revoke it, because it does not know the lease ID yet.
+// Without the TTL, the key could block the lock for hours, until its lease ends. The client cannot revoke the lease, because it has not
+// received the lease ID yet.
 const (
 	provisionalTTL  = 6 * time.Second
 	refreshInterval = provisionalTTL / 3
 )
 
 // acquire waits for the named lock on behalf of an HTTP client. If value is not nil, it campaigns in the named election instead.
-//
-// If s.provisional is true, the client's key in the wait queue has a short TTL, and acquire keeps renewing it. If this member fails,
-// the key soon expires; see provisionalTTL.
 func (s *clientStore) acquire(ctx context.Context, name string, value *string, options []coord.Option) (*coord.Lock, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var refresher sync.WaitGroup
 	defer refresher.Wait()
 	defer cancel(nil)
 	if s.provisional {
+		// Keep the client's key from expiring while the client waits; see provisionalTTL.
 		refresher.Go(func() {
 			for retry.Sleep(ctx, refreshInterval) {
 				if err := s.refresh(ctx); err != nil && !retry.Temporary(err) {

@@ -37,8 +37,7 @@ func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string
 	return p.Claim(ctx, name, opts...)
 }
 
-// count updates how many HTTP requests wait for a job in the named queue; change is the difference. It returns the queue's semaphore,
-// which lets only one of these requests watch the queue at a time.
+// count adjusts the number of requests that wait for a job in the named queue. It returns the semaphore with which they take turns.
 func (w *idleWorkers) count(name string, change int) *watchTurn {
 	w.mu.Lock()
 	defer w.mu.Unlock()

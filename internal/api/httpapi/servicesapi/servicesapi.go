@@ -217,11 +217,10 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	return out, nil
 }
 
-// checkState rejects a request to register a service instance as down or disabled, because a registration cannot set these states.
-//
-// Two exceptions let a client read an instance and send it back unchanged. "disabled" is accepted if the instance is already disabled.
-// "down" is accepted if the instance has a health check.
+// checkState rejects a registration that tries to mark a service instance as down or disabled.
 func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
+	// A client may read an instance and send it back unchanged. So accept "disabled" if it is already disabled, and "down" if it has a
+	// health check.
 	if in.Disabled {
 		ref := servicekey.Ref{Service: strings.ToLower(in.Service), ID: in.ID}
 		if _, err := kv.Get(ctx, s, ref.MaintenanceKey(), kv.Strong); !errors.Is(err, kv.ErrKeyNotFound) {

@@ -107,8 +107,7 @@ func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 
 func (f *feed) run(ctx context.Context, store kv.Store, name string) {
 	defer close(f.ended)
-	// All HTTP clients that follow this service share one watch with eventual consistency. A client that asks for stronger consistency
-	// first gets the result of a separate read. Its event stream also ends if the cluster has no leader.
+	// Eventual consistency is enough for this shared watch. A client that asks for stronger consistency starts with a read of its own.
 	for s, err := range service.Watch(ctx, store, name, kv.Eventual) {
 		f.mu.Lock()
 		close(f.current.replaced)
@@ -146,9 +145,8 @@ func (q *query) eventData(services []service.Service, single bool) []byte {
 	return []byte("# no instances") // a browser ignores an event without data
 }
 
-// listDelay is the delay before an event stream reads the list of all services after a change. The delay combines changes that follow
-// each other quickly. It also gives the leader time to detect a mass failure, in which most instances of a service fail within
-// seconds.
+// listDelay is how long an event stream waits after a change before it lists all services again. A burst of changes then causes only
+// one event. The wait also lets the leader notice if many instances are failing at once.
 const listDelay = 100 * time.Millisecond
 
 // watchAll streams the list of all services.

@@ -49,9 +49,8 @@ const (
 // chooses random IDs.
 const ttlLeaseBits = 0x7cd << 52
 
-// TTLLease returns the ID of the lease that replaces the TTL of a key in an exported etcd database
-// file. The lease is necessary because etcd has no TTLs for single keys. All keys that expire in
-// the same second of cluster time share one lease ID.
+// TTLLease returns a lease ID for exporting a key with a TTL to etcd, which has only leases. Keys that expire in the same second share
+// the ID.
 func TTLLease(expires kv.Time) kv.LeaseID { return ttlLeaseBits | kv.LeaseID(seconds(int64(expires))) }
 
 // ttlLeaseExpiry is the inverse of [TTLLease]: it returns the cluster time at which the
