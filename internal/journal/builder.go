@@ -19,8 +19,8 @@ var errRecordTooLarge = errors.New("a revision is larger than its share of the j
 type builder struct {
 	j    *Journal
 	file vfs.File
-	// written describes the blocks that are already in the file. Its summary of their records (written.extent) can be outdated;
-	// [builder.snapshot] provides the current summary.
+	// This field describes the blocks that are already in the file. written.extent can be outdated; use [builder.snapshot] to get its
+	// current value.
 	written segment
 	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with errRecordTooLarge.
 	maxSize int64

@@ -30,9 +30,8 @@ type compressor struct {
 	skip int // number of the next parts that stay uncompressed
 }
 
-// pack prepares one part of a journal block for writing: either its records or its values. It compresses the given slices as a whole,
-// if that is worthwhile. The first result is the data to write, valid until the next call. The second has the sizes and the checksum
-// for the block header.
+// pack compresses the records or the values of a journal block, if that is worthwhile. It returns the data to write, and its
+// description for the block header. The data is valid until the next call.
 func (c *compressor) pack(pieces [][]byte, skipCompression bool) ([][]byte, part) {
 	size := 0
 	for _, piece := range pieces {

@@ -142,15 +142,14 @@ func Intersect(a, b []ListRequest) (both []ListRequest) {
 	return both
 }
 
-// fillGap tries to copy the missing records in g from a peer. It copies at most one file per call. If no peer has the records, and at
-// least one says that they have expired, it marks the gap as expired.
+// fillGap tries to copy the missing records g from a peer. It copies at most one file per call.
 func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers []Peer) (copied bool) {
 	expiredOnPeer := false
 	mayExist := false // a peer has some of the records, or its answer is unusable
 	for _, p := range peers {
 		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
-		// The peer's journal may still contain values that a purge should have erased. These values must not be copied. Skip the peer
-		// if this member no longer knows which keys were purged.
+		// The peer may still have purged values, which must be filtered out of the copy. Skip the peer if this member no longer knows
+		// which values those are.
 		_, purgesKnown := h.PurgesAfter(l.Purged)
 		if err != nil || !purgesKnown {
 			mayExist = true
@@ -189,11 +188,11 @@ func (j *Journal) hasRoomFor(size int64) bool {
 	return j.space.Budget-j.stats.Load().Bytes > 2*size // for the download and the segment
 }
 
-// markExpired marks the missing records in the gap g as expired, so that this member stops asking its peers for them. It does nothing
-// unless all older records of the same [machine.Series] have expired, because records must expire in order.
+// markExpired marks the missing records g as expired, so that this member stops asking its peers for them.
 func (j *Journal) markExpired(id uint64, g gap) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	// Records must expire in order, so do nothing until all older ones have expired.
 	if j.closed || id != j.progress.ID || j.progress.Expired[g.series].Seq != g.prev.Seq {
 		return
 	}
@@ -204,8 +203,8 @@ func (j *Journal) markExpired(id uint64, g gap) {
 	j.publishStats()
 }
 
-// copyFile fetches the records that this journal lacks (the gap g) from the segment file f of another member. It returns the number of
-// added records. The argument "purged" is the number of purge commands that the other member has completed.
+// copyFile copies the missing records g from a peer's file, and returns how many it has added. The argument "purged" is the number of
+// purge commands that the peer has completed.
 func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g gap) (records uint64, err error) {
 	series, id, _, ok := parseSegmentName(f.Name)
 	if !ok || series != g.series {

@@ -31,8 +31,7 @@ func (e *AheadError) Error() string {
 // not detect lost entries within the last millisecond of the log, or lost entries of a history that started after the
 // snapshot. The journal removes their records later, when the state machine announces other records with the same numbers.
 func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
-	// Ignore unreadable journal files, so that the member can still start. This function only looks for proof that the Raft log has
-	// lost entries, and such files prove nothing. Their records become a gap in the history.
+	// Ignore unreadable journal files, so that the member can still start. They do not prove that the Raft log has lost entries.
 	names, _ := fsys.ReadDir(dir)
 	j := &Journal{fs: fsys, dir: dir}
 	var newest *segment
@@ -55,9 +54,10 @@ func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
 	return &AheadError{File: j.path(newest.name), Revision: newest.last.Revision}
 }
 
-// contradicts reports whether the stored record with the sequence number m.Seq has a different revision or time than m. Such a record
-// is left over from lost Raft entries, or from a clone of the cluster. It must be hidden from queries, or an undo could restore wrong
-// values.
+// contradicts reports whether the journal holds a different record than m under the same sequence number. Lost Raft entries or a cloned
+// cluster can cause this.
+//
+// The caller must hide the wrong record from queries, or an undo could restore wrong values.
 func (j *Journal) contradicts(series machine.Series, m machine.Mark) bool {
 	stored, found := j.storedMark(series, m.Seq)
 	return found && stored != m
@@ -110,12 +110,13 @@ func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	return marks
 }
 
-// dropContradicted removes journal records that disagree with the state machine. It removes all records of the given category after the
-// given sequence number. If that fails, the journal stops using all segment files of this category.
+// dropContradicted removes journal records that disagree with the state machine. The last argument is the sequence number of the last
+// record to keep.
 func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
 	if err := j.dropAfter(series, kept); err != nil {
 		j.report("cannot remove records of the journal", err)
+		// The wrong records are still on disk, so stop using the files.
 		j.series[series].segments = nil
 	}
 }
@@ -127,8 +128,7 @@ func (j *Journal) dropAfter(series machine.Series, kept uint64) error {
 	if s.active != nil && s.active.last().Seq > kept {
 		j.seal(series)
 	}
-	// Leave values that wait to be purged out of the new segment files. A call of Purge that is already running does not know these
-	// files, so it would not remove the values from them.
+	// Apply pending purges while rewriting the files. A Purge call that is already running would miss the new files.
 	purges, _ := j.position.History.PurgesAfter(j.progress.Purged)
 	for _, seg := range s.segments {
 		if seg.last.Seq <= kept {

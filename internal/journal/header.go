@@ -49,8 +49,7 @@ type extent struct {
 	// These fields identify two records. "prev" is the record just before this block or segment. "last" is the last record that ends
 	// inside the block or segment. If there is none, last == prev.
 	prev, last machine.Mark
-	// top is the highest revision in this block or segment. It can exceed the revision in the field "last", because top also counts a
-	// journal record that continues in the next block.
+	// top is the highest revision in this block or segment. A record that continues in the next block counts too.
 	top              kv.Revision
 	minWall, maxWall int64    // range of the wall-clock times, in milliseconds
 	low, high        keyBound // range of the keys

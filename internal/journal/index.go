@@ -10,8 +10,8 @@ import (
 const (
 	indexBuckets = 64
 	blockBits    = 12
-	// A segment file accepts no new record once it has maxBlocks blocks or maxEntries index entries. A large final record can push the
-	// file past these limits. Above 4,096 blocks or 4*maxEntries entries, the file gets no index.
+	// A segment file is full once it has maxBlocks blocks or maxEntries index entries. The index has spare room for a large last
+	// record. If the index still overflows, the file gets none.
 	maxBlocks  = 3500
 	maxEntries = 200_000
 	// directorySize is the size in bytes of the bucket table in a segment's hash index. For each bucket, the table contains its end

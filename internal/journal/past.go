@@ -12,14 +12,13 @@ import (
 
 // pastKey describes the state of one key at the past revision that a [kv.PastRange] asks for, as far as that state is known.
 type pastKey struct {
-	// state is the version that the key had at the requested revision, as far as known. If the key has changed since then, the journal
-	// provides this old version. Otherwise, it is the version in the in-memory store.
+	// state describes the key as it was at the requested revision, as far as that is known.
 	state version
 	// changed is the revision of the key's first known change after the requested revision, or 0 if there is none.
 	changed kv.Revision
 	omitted kv.Omission
-	// mayBeBusy is true if the key seems to change often, like a heartbeat or a lock. The journal stores the changes of such keys
-	// separately; see [machine.Busy]. The guess is based on the key's first known change after the requested revision.
+	// mayBeBusy is true if the key seems to change often, like a heartbeat or a lock. The journal stores frequent changes in separate
+	// files; see [machine.Busy].
 	mayBeBusy bool
 	// segment and block say where the journal stores the value that the key had at the requested revision. They are set only if the
 	// journal has a change of the key after that revision.
@@ -185,8 +184,8 @@ func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	return k.omitted
 }
 
-// maybeSkipped reports whether the cluster may have skipped the requested revision number, so that its values are unknown. A recovery,
-// a restore or an import can skip numbers. Revisions from before the start of the recorded history also count as skipped.
+// maybeSkipped reports whether the requested revision may never have existed. A recovery, a restore or an import can skip revision
+// numbers. The result is also true for revisions from before the history began.
 func (p *pastRange) maybeSkipped() bool {
 	return slices.ContainsFunc(p.result.Gaps, func(g kv.HistoryGap) bool { return g.Series == 0 && g.From <= p.Revision })
 }

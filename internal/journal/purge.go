@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Purged returns how many purge commands this member has completed in its journal files. id selects a history; see
-// [machine.History.ID]. The result is 0 if the files belong to a different history.
+// Purged returns how many purge commands this member has completed on disk. It returns 0 if id is not the journal's current
+// [machine.History.ID].
 func (j *Journal) Purged(id uint64) uint64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()

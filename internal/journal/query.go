@@ -63,8 +63,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed is the point in the journal up to which the caller's name may have belonged to another user or token. A query for the
-	// caller's own changes returns only records after this point.
+	// nameFreed is the journal position after which records can count as the caller's own. Before it, someone else may have had the
+	// same name.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage
@@ -131,12 +131,11 @@ func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 	return f
 }
 
-// seriesFor returns the kinds of history records that q reads. Records of administrative actions, such as creating a user, are normally
-// read only if q.Audit is set. A caller can also read the records of its own administrative actions, by setting q.Own and requesting
-// [kv.SeriesAdmin].
+// seriesFor returns the kinds of history records that the query reads.
 func seriesFor(q *kv.HistoryQuery) kv.Series {
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
 	requestsOwnAdmin := q.Own && q.Series&kv.SeriesAdmin != 0
+	// Outside an audit, callers see only their own administrative actions, such as creating a user.
 	mayReadAdmin := q.Audit || requestsOwnAdmin
 	selectsOnlyKeys := len(q.Key) > 0 || q.OnlyDeletions
 	if !mayReadAdmin || selectsOnlyKeys {
@@ -168,8 +167,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	if f.revisions == nil || g.Series == kv.SeriesAdmin {
 		return true
 	}
-	// The query lists specific revisions. The history gap g matters only if one of them lies in g and was not found. A revision that
-	// was found is always complete, because a single record holds all its changes.
+	// The missing records matter only if they could hold a requested revision that was not found. A revision cannot be partly missing,
+	// because one record holds all its changes.
 	found := map[kv.Revision]bool{}
 	for i := range q.page.Records {
 		if r := &q.page.Records[i]; r.Admin == nil {

@@ -193,8 +193,7 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	if d.failed || len(b.records) == 0 {
 		return false
 	}
-	// The block header (h.last) must name the last record that ends in this block. Normally this is e, the record that was decoded
-	// last. If e continues in the next block, it is the record before e.
+	// The header must name the last record that ends in this block. A record that continues in the next block does not count.
 	if h.open() {
 		return e.Prev == h.last
 	}

@@ -13,9 +13,8 @@ import (
 // expire, so a record can exceed the maximum age by this time.
 const ageSteps = 16
 
-// Expire deletes the records that exceed the journal's age or size limit at the given cluster time. It also deletes leftover files of
-// an earlier history; see [machine.History.ID]. It returns false if no further call is needed, because history is disabled and no files
-// remain.
+// Expire deletes leftover files, and the records that exceed the journal's age or size limit. It reports whether it needs to be called
+// again later.
 //
 // Do not call it while the Raft log is replayed, because the limits may be outdated.
 func (j *Journal) Expire(now kv.Time) (again bool) {
@@ -110,8 +109,7 @@ func (j *Journal) removeUnused() error {
 // Shrink deletes old files until the journal has at most size bytes, and reports success. [Journal.Fill] can later copy the records
 // back from other members.
 //
-// It first deletes the history of keys that are subject to a quota, so that it cannot displace the history of other keys. It then
-// deletes the oldest files of the given series.
+// The last argument says which kinds of records may be deleted. Records of keys with a quota may always be deleted.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -141,9 +139,9 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	}
 }
 
-// nextToShrink returns the series of history files from which Shrink should delete next, or nil. The series for keys with a quota come
-// first. Once they are empty, it returns the series with the oldest records, among those that the argument selects.
+// nextToShrink returns the group of journal files from which [Journal.Shrink] should delete next, or nil.
 func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
+	// Start with the keys that have a quota, so that their history cannot push out that of other keys.
 	for _, series := range []machine.Series{machine.QuotaBusy, machine.QuotaMain} {
 		if s := &j.series[series]; s.bytes() > 0 {
 			return s

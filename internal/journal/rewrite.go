@@ -141,8 +141,8 @@ func (j *Journal) find(name string) *segment {
 	return nil
 }
 
-// replace removes the old segment, which may be nil, and adds the new segments to the journal. It returns false if the old segment is
-// already gone, or if a new one overlaps stored records. In that case, it deletes the files of the segments that it has not added.
+// replace swaps an old segment, which may be nil, for new ones, and reports success. On failure, it deletes the new files that it could
+// not add.
 func (j *Journal) replace(old *segment, parts []*segment) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

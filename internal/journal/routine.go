@@ -8,9 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// hide reports whether to omit the change c from the query result because it is routine, such as taking a lock; see
-// [kv.HistoryQuery.HideRoutine]. It counts omitted changes in q.page.Hidden. The other arguments say where c is stored;
-// [scanner.changes] supplies them.
+// hide reports whether to leave a change out of the query result because it is routine, such as taking a lock; see
+// [kv.HistoryQuery.HideRoutine]. It also counts the hidden changes.
 func (q *query) hide(s *scanner, b *block, i, position int, c *change) (routine bool, err error) {
 	if !q.HideRoutine || q.author.Message != "" {
 		return false, nil
@@ -76,8 +75,7 @@ const (
 	maxTimes = 32_000
 )
 
-// timeOf returns the cluster time at which a revision was written, and false if the journal lacks that revision. It adds the file
-// blocks that it reads to owner.blocksRead, so that they count towards the query's work limit.
+// timeOf returns when a revision was written. It returns false if the journal lacks that revision.
 func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, _ error) {
 	if t, ok := q.times[rev]; ok {
 		return t, true, nil
@@ -95,6 +93,7 @@ func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, 
 			q.times[s.record.Mark.Revision] = s.record.Mark.Time
 		}
 		s.close()
+		// This lookup counts towards the query's work limit.
 		owner.blocksRead += s.blocksRead
 		if err != nil {
 			return 0, false, err

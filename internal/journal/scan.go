@@ -127,8 +127,8 @@ func (s *scanner) nextSegment() (err error) {
 // errStop ends [scanner.changes] without an error.
 var errStop = errors.New("stop")
 
-// changes calls yield for each key change in the current record that matches the filter. It goes in order, and starts at the given
-// position in the record. yield also receives the file block that holds the change (b), and that block's number (i).
+// changes calls yield for the key changes in the current record that match the filter, in order from the given position. The callback
+// also receives the block that holds the change, and that block's number.
 func (s *scanner) changes(from int, yield func(b *block, i, position int, c *change) error) error {
 	table := s.reader.table
 	seq := s.record.Mark.Seq

@@ -40,11 +40,11 @@ type segment struct {
 	indexSize int64 // in bytes; 0 if there is no index
 	blocks    int
 
-	// These fields hold data that is not in the segment file yet. The block headers and the optional index stay here until the file's
-	// footer is written. "tail" holds the records and values of an unwritten last block, or is nil.
+	// The block headers and the optional index stay in memory until the file's footer is written.
 	headers []header
 	index   *index
-	tail    *[2][]byte
+	// tail holds the records and values of a block that is not written yet, or is nil.
+	tail *[2][]byte
 }
 
 func (s *segment) sealed() bool { return s.footer > 0 }

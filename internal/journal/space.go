@@ -30,9 +30,7 @@ func (j *Journal) SetSpace(s Space) {
 // limit returns the maximum size of the journal on this member, in bytes.
 func (j *Journal) limit() int64 { return min(j.position.History.MaxBytes, j.space.Limit) }
 
-// share returns how many bytes the change history may use for entries of the class s. Each class gets a fraction of the total size
-// limit. If there are quotas, the two classes for keys with a quota take their space from [machine.Busy], the class for frequent
-// changes.
+// share returns how many bytes the journal may use for one kind of record.
 func (j *Journal) share(s machine.Series) int64 {
 	sixteenths := [...]int64{machine.Main: 8, machine.Busy: 7, machine.Admin: 1, machine.QuotaMain: 3, machine.QuotaBusy: 1}
 	if len(j.position.History.Quotas) > 0 {
@@ -41,6 +39,6 @@ func (j *Journal) share(s machine.Series) int64 {
 	return j.limit() / 16 * sixteenths[s]
 }
 
-// segmentSize returns the size at which the journal starts a new segment file. share is the disk space in bytes for all segments of the
-// same [machine.Series].
+// segmentSize returns the size at which the journal starts a new file. The argument is the disk budget for this kind of record, in
+// bytes.
 func segmentSize(share int64) int64 { return min(share/16, 8<<20) }

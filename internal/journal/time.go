@@ -62,11 +62,8 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext returns a [GapError] if revision rev+1 may be missing from the change history. It is then unknown until when rev was
-// current.
-//
-// One kind of gap is accepted: its revisions are compacted, and it is not in [machine.Main], the class for ordinary key changes. Reads
-// report the keys that such a gap affects as unknown.
+// checkNext returns a [GapError] if revision rev+1 may be missing from the journal. Without that revision, it is unknown how long rev
+// was current.
 func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
 		if g.series == machine.Admin || g.records() == 1 { // the time of the last record in a gap is known
@@ -85,6 +82,7 @@ func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) 
 				return err
 			}
 			inOtherSeries := next != 0
+			// Tolerate the missing records if their revisions are compacted. A read then reports the affected keys as unknown.
 			if inOtherSeries || g.last.Revision <= s.j.feed.CompactRevision() {
 				continue
 			}

@@ -14,8 +14,8 @@ import (
 type Viewer struct {
 	// Author identifies who sent the query. It is needed to select only that caller's changes; see [kv.HistoryQuery.Own].
 	Author kv.Author
-	// Created is when the caller's access token was created, or 0. Earlier changes do not count as the caller's own. The time must be
-	// passed in, because the journal's own record of the creation may have expired.
+	// Created is when the caller's access token was created, or 0. Earlier changes do not count as the caller's own. The journal may
+	// not reach back far enough to look this time up.
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
@@ -59,9 +59,8 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor deals with reused names: older journal records under the caller's name may come from someone else. It returns the journal
-// position at which a user of that name was last deleted, or a token of that name was last created. The result is zero if there is no
-// such position.
+// predecessor returns the journal position at which the caller's name last changed hands, or zero. Older records under that name may
+// come from another user or token.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()

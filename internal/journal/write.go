@@ -40,10 +40,7 @@ func (j *Journal) drain() {
 	j.publishStats()
 }
 
-// moveTo records that the journal has processed all changes up to the position p.
-//
-// If the history ID ([machine.History.ID]) has changed, moveTo loads the files of the new history. It also compares the records on disk
-// with p. After a mismatch, it deletes all records of the affected [machine.Series].
+// moveTo records that the journal has processed all changes up to the position p. It deletes stored records if they disagree with p.
 func (j *Journal) moveTo(p machine.FeedPosition) {
 	if j.position.History == nil {
 		j.loadDisables()
@@ -54,10 +51,10 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 	before := j.position
 	j.position = p
 	for series := range machine.SeriesCount {
-		// After a loaded snapshot or dropped events, the state machine can be ahead of the journal. Check that both agree on the state
-		// machine's newest history record, if the journal has it. If they disagree, older records may be wrong too, so delete all
-		// records of this [machine.Series].
+		// The state machine can jump ahead, for example by loading a snapshot. Check that the journal agrees with it on the newest
+		// record.
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
+			// Older records may be wrong too, so delete them all.
 			j.dropContradicted(series, 0)
 		}
 	}
@@ -74,8 +71,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	if cannotStore || expired || s.has(e.Mark.Seq) {
 		return
 	}
-	// A purge erases old values from the history, but a replay of the Raft log can write them again. So mark all purges that are newer
-	// than the event e as not done yet.
+	// Replaying the Raft log can bring back values that were already purged from the journal. So the purges that came after this event
+	// must run again.
 	if h.PurgeCount < j.progress.Purged {
 		j.progress.Purged = h.PurgeCount
 		if err := j.saveProgress(); err != nil {
@@ -84,8 +81,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 		}
 	}
 	tooLarge := j.appendRecord(batch, e, skipCompression, 0)
-	// If the record exceeds the cluster-wide size limit of the history, store it without its values. If this member has a lower limit
-	// of its own, skip the record instead. Other members can still store the complete record.
+	// Store the record without its values if it is too large for every member. If it exceeds only this member's own limit, skip it,
+	// because other members can store it in full.
 	if tooLarge && !j.failed && j.limit() == h.MaxBytes {
 		j.appendRecord(batch, e, skipCompression, kv.ValueTooLarge)
 	}

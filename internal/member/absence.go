@@ -20,10 +20,8 @@ var ErrRemovedWhileAbsent = &kv.Error{
 	Message: "the cluster removed this member while it was absent; when it is opened again, it joins with a new member ID",
 }
 
-// absence measures how long this member has been without a leader, and decides whether a removed member rejoins the cluster.
-//
-// A member rejoins if it was removed automatically for being offline. Below feature level 3, the cluster stores no reason for a
-// removal, so the member guesses from the measured time.
+// absence measures how long this member has been without a leader. It also decides whether to rejoin after a removal: a member rejoins
+// only if it was removed for being offline.
 type absence struct {
 	node *Node
 
@@ -34,15 +32,15 @@ type absence struct {
 	gapEnd time.Time
 }
 
-// gapMemory is the number of election timeouts for which a member remembers a loss of contact with the leader. After reconnecting, the
-// member may learn that it was removed from the cluster. It then needs to know whether its absence may have been the cause.
+// gapMemory is how long a member remembers that it was cut off from the leader, in election timeouts. The outage may explain a removal
+// from the cluster that the member learns of only after reconnecting.
 const gapMemory = 10
 
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
 	s := a.node.replica.Status()
-	// A member with a fault or a bad connection (s.Failing) counts as absent, as it does for the autopilot. This rule applies only
-	// after the first contact with a leader, because s.Failing is always true right after a start.
+	// Like the autopilot, treat a failing member as absent. Ignore s.Failing until the first contact with a leader, because it is
+	// always true at startup.
 	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}
@@ -94,6 +92,7 @@ func (a *absence) end(ctx context.Context) error {
 	// Guess whether this member was absent so long that the autopilot considered it dead. Use only half of DeadAfter, because this
 	// member notices a lost contact later than the leader does.
 	wasDead := length >= max(r.DeadAfter/2, 3*n.cfg.ElectionTimeout)
+	// Below feature level 3, the cluster does not store why it has removed a member.
 	probablyByAutopilot := r.Cause == machine.RemovedForUnknownCause && wasDead
 	byAutopilot := r.Cause == machine.RemovedWhileAbsent || probablyByAutopilot
 	var addrs []string // where the next start joins again

@@ -26,8 +26,8 @@ func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, erro
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
 	n.endConflict(m)
-	// Record whether the joining process is a voter that has lost its data. The status report uses this to explain a lost majority. Do
-	// it before the linearizable read below, which fails without a majority.
+	// Note if a voter has come back without its data, because that can explain a lost quorum. Do this before the linearizable read
+	// below, which needs a quorum.
 	for _, other := range n.machine.Members() {
 		takesItsPlace := other.ID != m.ID && other.Name == m.Name && membership.SharesAddr(other, m)
 		if takesItsPlace && !other.Learner {

@@ -57,11 +57,11 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 	return id, nil
 }
 
-// joinsDirectly reports whether this member joins an existing cluster without running the bootstrap protocol. A false result does not
-// imply that the member may form a new cluster: some members run the protocol only to find their cluster; see newBootstrapper.
+// joinsDirectly reports whether this member joins an existing cluster without running the bootstrap protocol. Whether it may form a new
+// cluster is decided separately, in newBootstrapper.
 func (n *Node) joinsDirectly(id memberfile.File) bool {
-	// A former member of a named cluster must run the bootstrap protocol. It thereby tells new processes that the cluster exists, even
-	// while the cluster is stopped. Otherwise, they could form an empty cluster with the same name, which this member would join.
+	// A former member must take part in the bootstrap, to tell new processes that the cluster already exists. While the cluster is
+	// down, they could otherwise form an empty one with the same name.
 	wasInNamedCluster := id.JoinOnly && n.cfg.Cluster.Name != ""
 	if wasInNamedCluster {
 		return false

@@ -30,11 +30,10 @@ const resolveConflict = "stop all members whose data is not needed, and then sta
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
-// resolveRecovery tells the operator what to do if the old cluster still runs after a disaster recovery. The old and the recovered
-// cluster both show this text.
+// resolveRecovery tells the operator what to do if the old cluster still runs after a disaster recovery. Both clusters show this text.
 //
-// Do not advise --rejoin for the old members. Members that were down have not noticed the recovered cluster. They would ignore the
-// flag, and elect their own leader.
+// Do not advise --rejoin for the old members. That flag works only on members that have seen the conflict. Those that were down would
+// ignore it and elect their own leader.
 const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
 	"(option Rejoin), or, if they are gone, restart one old member with --keep-data (option KeepData); " +
 	"to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
@@ -118,8 +117,8 @@ func (c *conflicts) change(f func()) {
 	}
 }
 
-// forgetExpired forgets the conflicting clusters that were not seen recently. This prevents a needless shutdown later: a cluster's only
-// voter stops if it knows of a conflicting cluster. mu must be held.
+// forgetExpired forgets the conflicting clusters that were not seen recently. An outdated entry could needlessly block writes later. mu
+// must be held.
 func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
 	maps.DeleteFunc(c.others, func(id uint64, d foreignCluster) bool {
 		if id == d.Cluster {
@@ -182,11 +181,10 @@ func (n *Node) conflict() (reason string, reject bool) {
 	}
 }
 
-// duplicates describes the known other clusters with this cluster's name and secret, and the running copies of this member. onlyCopy is
-// true if a copy is all that was found.
+// duplicates describes the known duplicates of this cluster. A duplicate is another cluster with the same name and secret, or a running
+// copy of this member.
 //
-// If "reject" is true, this member must refuse writes. That happens only if it is the sole voter, and only until an operator chooses to
-// keep its data.
+// The two flags say whether this member must reject writes, and whether a running copy is the only duplicate.
 func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -196,8 +194,8 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Forget conflicting clusters that no longer respond. Exception: a single-voter cluster remembers them until an operator sets
-	// KeepData, because they may still hold different data.
+	// A conflicting cluster that no longer responds may still hold different data. So a sole voter must not forget it until an operator
+	// sets KeepData.
 	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}
@@ -306,16 +304,15 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	return time.After(conflictExpiry / 10)
 }
 
-// saveMismatch records in member.json whether the next start with Config.Rejoin may discard this member's data. It may if the member is
-// quarantined, or conflicts with another cluster.
-//
-// A conflict does not count if the member already runs with Config.Rejoin. Otherwise an ordinary restart would discard the data.
+// saveMismatch records in member.json whether this member is quarantined or conflicts with another cluster. This allows the next start
+// with Config.Rejoin to discard the member's data.
 func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()
 	reason, reject, _ := n.duplicates()
 	undecided := reason != "" && !n.cfg.KeepData
 	hasConflict := reject || undecided
+	// Do not record the conflict if Rejoin is already set. An ordinary restart would then discard the data.
 	recordsConflict := hasConflict && !n.cfg.Rejoin
 	lostIndex := n.replica.Status().LostIndex
 	mismatch := recordsConflict || n.differs()

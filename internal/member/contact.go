@@ -119,15 +119,14 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 	}
 }
 
-// acceptIntroduction passes the sender's peer addresses to the transport, unless the sender has missed the removal of a member.
-//
-// Such an outdated sender may belong to the old cluster from before a disaster recovery. Connecting to it is dangerous: it could send a
-// snapshot that overwrites the recovered data.
+// acceptIntroduction passes the sender's peer addresses to the transport, if it is safe to connect to the sender.
 func (n *Node) acceptIntroduction(from *introduction) {
 	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
 	if from.Cluster != n.machine.Cluster() {
 		return
 	}
+	// A sender that has missed a member's removal may belong to the cluster from before a disaster recovery. It could send a snapshot
+	// that overwrites the recovered data.
 	lacksRemoval := slices.ContainsFunc(n.machine.RemovedIDs(), isUnknown)
 	if lacksRemoval || n.machine.Removed(from.Member) {
 		return
@@ -159,12 +158,13 @@ func (n *Node) searchHistories(ctx context.Context) {
 	}
 }
 
-// seekOtherHistory configures this member to join the other part of a cluster that a disaster recovery has split. It is called when the
-// member discards its own data. The configured addresses may not reach the other part, so that part's addresses are added to SeedAddrs.
+// seekOtherHistory configures this member to join the other side of a cluster that a disaster recovery has split. Call it when the
+// member discards its own data.
 func (c *Config) seekOtherHistory() {
 	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
 	for _, o := range saved.Others {
 		if c.Cluster.Name != "" {
+			// The configured addresses may not reach the other side.
 			c.Cluster.SeedAddrs = slices.Concat(c.Cluster.SeedAddrs, o.Addrs)
 			c.Cluster.JoinOnly = true
 		}

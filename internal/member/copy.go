@@ -47,9 +47,8 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 // isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	if n.cfg.OperatorManaged {
-		// A member that results from a disaster recovery must not be mistaken for an accidental copy of the process at addr. With
-		// OperatorManaged, members do not tell each other about recoveries. So treat a cluster of one member as recovered, because a
-		// recovery leaves only one member.
+		// A member created by a disaster recovery must not count as an accidental copy. In this mode, peers do not report recoveries,
+		// so guess from the size: a recovery leaves only one member.
 		if len(n.machine.Members()) <= 1 {
 			return false
 		}
@@ -69,12 +68,11 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 }
 
 // snapshotNewAddrs takes a snapshot if this member's peer addresses have changed.
-//
-// This helps to detect copies of the data directory. A process that starts on a copy checks whether the original member still runs. It
-// takes that member's addresses from the snapshot.
 func (n *Node) snapshotNewAddrs(ctx context.Context) {
 	listed := n.listedAddrs(n.id)
 	hasMoved := len(n.snapshotAddrs) > 0 && !slices.Equal(listed, n.snapshotAddrs)
+	// Someone may start a copy of this data directory. The copy uses the addresses in the snapshot to check whether the original still
+	// runs.
 	if hasMoved {
 		if _, err := n.replica.Snapshot(ctx); err != nil {
 			n.log.Info("cannot take a snapshot with the new addresses of this member", "error", err)
@@ -93,9 +91,8 @@ func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 	return r.Card
 }
 
-// successorRuns reports whether another process has taken this member's place under a new ID. If so, this data directory is only a
-// copy. It looks at this member's previous address for a member with the same cluster and name. The argument "next" is the identity
-// with which this member would rejoin.
+// successorRuns reports whether this member is already running elsewhere under a new ID. If so, this data directory is only a copy. The
+// last argument is the identity with which this process would rejoin.
 func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool {
 	n := s.node
 	name := cmp.Or(n.cfg.Name, next.Name)
@@ -157,10 +154,10 @@ func (n *Node) storedAddrs(id kv.MemberID) []string {
 	return nil
 }
 
-// copyMark returns the path of a file that marks this data directory as a copy of another one. The mark must not apply after the data
-// is replaced or recovered. The file name therefore contains the member ID and the ID of the last disaster recovery.
+// copyMark returns the path of a file that marks this data directory as a copy of another one.
 func (n *Node) copyMark(id memberfile.File) string {
 	branches, _ := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir) // the start reports a damaged file
+	// Replacing or recovering the data changes one of these IDs, so that an old mark no longer applies.
 	return filepath.Join(n.cfg.Dir, fmt.Sprintf("copy-of-%x-%x", id.ID, lastRecovery(branches.Recoveries)))
 }
 

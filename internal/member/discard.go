@@ -23,13 +23,12 @@ type discardError struct {
 func (e *discardError) Unwrap() error { return e.error }
 
 // discard returns an error that tells Open to rename the data directory and start with an empty one; see [start.Discard].
-//
-// The member gets a new ID, because it loses its Raft votes and log entries. JoinOnly is set, so that the member cannot form a second
-// cluster while its peers are unreachable.
 func (s *startup) discard(d start.Decision) *discardError {
 	old := s.facts.File
 	e := &discardError{
 		error: s.cause(d.State), message: "the data directory cannot be used; renaming it",
+		// The member needs a new ID, because it loses its Raft votes and log. JoinOnly keeps it from forming a second cluster while its
+		// peers are unreachable.
 		cluster: old.ClusterID, automatic: d.Automatic, next: memberfile.File{ID: membership.RandomID(), JoinOnly: true},
 	}
 	// A member that rejoins automatically keeps its name. It also keeps the saved addresses of the other members, because all

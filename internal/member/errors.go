@@ -35,9 +35,9 @@ func isOwnError(err error) bool {
 	return found
 }
 
-// mapReadError is like mapError, but for reads. The two differ if a context was canceled with a [kv.Error] as its cause. mapError then
-// reports "outcome unknown", because a write may still take effect. mapReadError returns the kv.Error unchanged.
+// mapReadError is like mapError, but for reads.
 func mapReadError(err error) error {
+	// Keep a [kv.Error] even after a timeout. Only a write must report "outcome unknown", because it may still take effect.
 	if isOwnError(err) {
 		return err
 	}

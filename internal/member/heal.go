@@ -234,9 +234,8 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 	return response, n.checkReplaceable(ctx, *r.Committed, mayJoinAgain)
 }
 
-// checkReplaceable returns nil if a damaged member may discard its data and get a new copy from the cluster. The argument "committed"
-// is the last committed log entry that the damaged member can still read. Pass false for mayJoinAgain if that member is unknown, has
-// left, or was removed by an operator.
+// checkReplaceable returns nil if a damaged member may discard its data and get a new copy from the cluster. Pass the last committed
+// log entry that the member can still read.
 func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, mayJoinAgain bool) error {
 	// The damaged member may discard its data only if the others have a quorum without it. A linearizable read proves this, because
 	// damaged members do not run Raft. If most voters are damaged, the read fails, and they all keep their data.
@@ -244,6 +243,7 @@ func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, may
 		return err
 	}
 	term, err := n.wal.Term(committed.Index)
+	// Refuse a member that is unknown, has left, or was removed by an operator.
 	if !mayJoinAgain {
 		return kv.Errorf(kv.FailedPrecondition, "it is no member of the cluster any more")
 	}

@@ -97,8 +97,7 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 // claimMembership asks the cluster for this process's member ID and the member list. An operator must have added the peer address
 // first.
 //
-// The cluster gives out each ID only once, so that a member that has lost its disk cannot vote twice. An interrupted call can still be
-// repeated: the ID is saved locally before the cluster marks it as used.
+// The cluster gives out each ID only once, so that a member that has lost its disk cannot vote twice.
 func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberfile.File, []kv.Member, error) {
 	for {
 		n.transport = n.newTransport(id, nil, nil) // for calls only
@@ -119,6 +118,7 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 				"run the same version on all members", len(response.Members), self.PeerAddrs[0])
 		}
 		id.ID = uint64(response.Members[0].ID)
+		// Save the ID before the next request marks it as used. An interrupted join can then be repeated.
 		if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
 			return id, nil, err
 		}

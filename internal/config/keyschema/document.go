@@ -137,10 +137,8 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath splits k.Name into nested property names, such as ["db", "port"]. It follows the nesting in the key's configuration file
-// (k.Path).
-//
-// The argument is the same name, split according to the schema. It supplies the leading elements that k.Path does not cover.
+// realPath splits k.Name into property names as they are nested in the configuration file, such as ["db", "port"]. The argument is the
+// same name as the schema would split it.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -152,6 +150,7 @@ func (k Key) realPath(located []string) (path []string) {
 	for ; first > 0 && len(head) > len(k.Path[first]); first-- {
 		head = head[:len(head)-len(k.Path[first])-1]
 	}
+	// The key may have a prefix that is not in the file. Split that prefix as the schema does.
 	for _, name := range located {
 		if len(head)-len(name) <= len(k.Path[first]) {
 			break
@@ -168,9 +167,8 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules reports whether an ambiguous key name could select the wrong schema rules. For example, a configuration file has
-// {"a/b": 1}, so path is ["a/b"]. The server reads that key as {"a": {"b": 1}}, so located is ["a", "b"]. The result is true if the
-// schema has rules for "a".
+// hasOtherRules reports whether the server would check a key against the wrong schema rules. For example, a file has the property
+// "a/b", but the server applies the rules for a map "a". The first argument is the server's path, and the second is the file's.
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)

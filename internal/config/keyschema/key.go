@@ -29,9 +29,8 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// So far, f is the schema violation found in the key's name, if any. The result of checking the value normally replaces f.
-		// Exception: keep the name's violation if the value fails with "expected a map", because the real cause may be a typo in the
-		// name.
+		// The error "expected a map" may only be the result of a typo in the key's name. In that case, prefer the error about the name
+		// (f).
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -67,10 +66,10 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate returns the JSON path that a key stands for, or nil if the schema allows none. For db/port, the candidates are ["db", "port"]
-// and ["db/port"]. The second result explains the first rejected candidate, even if a later one fits.
+// locate returns the JSON path of a key, such as ["db", "port"] for "db/port", or nil if the schema allows none. The second result
+// explains the first rejected path, even if another path fits.
 //
-// locate ignores the key's value. Otherwise, an invalid port could escape validation by taking the path ["db/port"].
+// The path must not depend on the key's value. An invalid value could otherwise end up at a path without rules.
 func (c *checker) locate(name string) ([]string, *failure) {
 	if name == "" {
 		return []string{}, nil
@@ -90,8 +89,7 @@ func (c *checker) locate(name string) ([]string, *failure) {
 // locateBelow converts the remaining parts of a key to JSON property names, and appends them to parent. It tries several splits,
 // because "a/b" can be one name or two.
 //
-// If "confirmed" is true, the caller must not try another split, because that could hide a typo. This is the case, for example, if the
-// schema declares one of the names.
+// The last result is true if the answer is final. Trying another split could then hide a typo.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -104,6 +102,7 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 		}
 		path, f, confirmed := c.locateBelow(choice.path, choice.rest)
 		first = cmp.Or(first, f)
+		// If "a" is a map, the key "a/b" means its property "b". Retrying with the single name "a/b" could hide an invalid "b".
 		if path != nil || confirmed || !declared && choice.isMap {
 			return path, first, true
 		}
@@ -116,14 +115,12 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 type nameChoice struct {
 	path, rest []string
 	failure    *failure
-	// isMap is true if the schema expects a map at this path. For a map "a", the key "a/b" must mean the property "b" inside "a".
-	// Treating "a/b" as one property name could hide an invalid "b". That is allowed only if the schema declares the name "a/b".
+	// isMap is true if the schema expects a map at this path.
 	isMap bool
 }
 
-// nextNames lists the ways to read the next property name from a key. Names can contain slashes, so in "a/b" the next name is "a" or
-// "a/b". If the schema declares some of these names, only those are returned, longest first. Otherwise all are returned, shortest
-// first.
+// nextNames lists the candidates for the next property name in a key, best first. Names can contain slashes, so for "a/b" the
+// candidates are "a" and "a/b".
 func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared bool) {
 	var declared, others []nameChoice
 	for i := 1; i <= len(parts) && !c.exhausted(); i++ {
@@ -139,6 +136,7 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 			others = append(others, choice)
 		}
 	}
+	// Names that the schema declares rule out all others. The longest name comes first.
 	if len(declared) > 0 {
 		return declared, true
 	}
@@ -154,13 +152,13 @@ const maxEmptyLevels = 4
 
 func (c *checker) hidesEmptyMaps(v *value) bool { return c.assumeEmptyMaps && v.kind == allKeys }
 
-// mayContain reports whether the map v may have a property with this name. The result can be true even if no key of the property was
-// read. For example, only some keys of v may have been read. Or the property may be an empty map, which has no keys in the store.
+// mayContain reports whether the map v may have a property with this name.
 func (c *checker) mayContain(v *value, name string) bool {
 	c.spend(1 + len(name)/bytesPerStep)
 	if child := v.byName[name]; child != nil {
 		return child.kind != absent
 	}
+	// The property may exist although no key was found. Its keys may not have been read, or it may be an empty map, which has no keys.
 	if !c.hidesEmptyMaps(v) || c.emptyLevels == maxEmptyLevels || c.exhausted() {
 		return v.kind == someKeys || c.hidesEmptyMaps(v)
 	}

@@ -73,8 +73,8 @@ func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices
 func (s *Schema) CheckDelete(name string) *Violation {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)
-	// Refuse the deletion only if the key is known to be required. A key that the schema forbids, or whose validation hits the step
-	// limit, must remain deletable.
+	// Refuse the deletion only if the schema is known to require the key. Users must be able to delete keys that are invalid or too
+	// costly to validate.
 	if len(path) == 0 || c.probe(path, &value{kind: absent}) == nil || c.exhausted() {
 		return nil
 	}

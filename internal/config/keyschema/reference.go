@@ -120,8 +120,8 @@ func follow(v *value, pointer string) *value {
 	return v
 }
 
-// finish recursively visits the subschemas that apply to the same JSON value as the schema n. It sets n.describesMap if one of them
-// describes a JSON object. It returns false if they form a cycle or are nested too deeply.
+// finish follows keywords such as "allOf" to find out whether the schema n describes a JSON object, and sets n.describesMap. It returns
+// false if the subschemas form a cycle or are nested too deeply.
 func (c *compiler) finish(n *node, finished map[*node]bool, nesting int) bool {
 	if done, started := finished[n]; started {
 		return done

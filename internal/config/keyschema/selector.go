@@ -12,9 +12,8 @@ import (
 // The functions in this file use selectors only to choose the types of keys for a strict schema. The whole document is checked
 // afterwards.
 
-// selectorsOf finds the keys in d whose value chooses between alternatives in the schema, such as "db/kind" = "postgres". A key
-// qualifies if its value is text, and the schema has a "const" or "enum" rule for its last name ("kind"). The result groups the keys by
-// parent ("db/").
+// selectorsOf finds the keys whose value chooses between alternatives in the schema, such as "db/kind" = "postgres". It groups them by
+// their parent, here "db/".
 func (c *checker) selectorsOf(d Document) map[string]*value {
 	selectors := map[string]*value{}
 	if !c.schema.strict {
@@ -25,6 +24,7 @@ func (c *checker) selectorsOf(d Document) map[string]*value {
 		if !c.schema.selectors[name] {
 			continue
 		}
+		// Use only values that are clearly text. "1", for example, could also be a number.
 		if readings := slices.Collect(c.readings(string(d.Keys[key].Value))); len(readings) == 1 {
 			selectors[dir] = cmp.Or(selectors[dir], &value{kind: someKeys, selects: true})
 			selectors[dir].add(name, readings[0])

@@ -31,14 +31,14 @@ type value struct {
 	// notInteger is true if the number must not match the schema type "integer". Strict schemas set it for spellings such as 1e3 and
 	// 1.0, which applications cannot parse as integers.
 	notInteger bool
-	// selects is true if this value is a partial JSON object, built only to choose between schema alternatives such as those of
-	// "oneOf". The object has only the properties that decide this choice, for example "kind"; see [checker.selectorsOf].
+	// selects is true if this object holds only the properties that choose between schema alternatives, such as {"kind": "postgres"};
+	// see [checker.selectorsOf].
 	selects bool
 	// declared is true if this value is a field of an object, and the schema lists the field under "properties" or "required". It is
 	// set during validation.
 	declared bool
-	// hasMapRules is true if the schema of this value has keywords for maps, such as "properties". describedAsMap is true if the schema
-	// has such keywords or the type "object".
+	// describedAsMap is true if the schema treats this value as a map, if only by "type": "object". hasMapRules is true if it also has
+	// rules for the map's content, such as "properties".
 	describedAsMap, hasMapRules bool
 	name                        string
 	parent                      *value

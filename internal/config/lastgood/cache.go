@@ -209,9 +209,6 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 
 // load returns the content of the cache file. It fails if the file is for other keys or another cluster, or if the application has lost
 // its read permission.
-//
-// If the cluster is available, load tests this permission by reading all cached keys again. The application itself may have read only
-// some of them before it failed.
 func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	available := !retry.Temporary(cause)
 	c.mu.Lock()
@@ -225,6 +222,7 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	}
 	var cluster kv.ClusterID
 	if available && saved.Subject == c.options.Subject {
+		// Test the permission for all cached keys. The application may have read only some of them before it failed.
 		if cluster, err = c.repeat(ctx, saved); err != nil && !retry.Temporary(c.Review(nil, err)) {
 			return nil, err
 		}

@@ -19,8 +19,8 @@ type remote interface {
 	CredentialID() string
 }
 
-// unsavedDenial wraps a "permission denied" error for keys that are not in the local configuration cache. Other denials erase the
-// cache. This one keeps the cache, and is handled like an invalid configuration.
+// unsavedDenial is a "permission denied" error for keys that are not in the cache file. It counts as an invalid configuration, and does
+// not erase the cache.
 type unsavedDenial struct{ error }
 
 func (e unsavedDenial) Unwrap() error { return e.error }
@@ -55,10 +55,7 @@ func (c *Cache) credential() string {
 }
 
 // Review erases the cache if the cluster has revoked this client's access to the cached keys. Call it with the data (or nil) and the
-// error of each read and watch.
-//
-// The denial must come from the cluster that filled the cache, for the same credential. If another cluster denies access or returns no
-// keys, Review keeps the cache and returns a [kv.Unavailable] error.
+// error of each read and watch. It returns the error that the caller should act on.
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	if c != nil && s != nil {
 		c.mu.Lock()
@@ -83,12 +80,14 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	defer c.mu.Unlock()
 	saved, err := readFile(c.options.Path)
 	other := err == nil && cluster != 0 && saved.Cluster != 0 && cluster != saved.Cluster
+	// An answer from a different cluster says nothing about the cached keys. Keep the cache, and treat the answer as an outage.
 	if other && c.mismatch(saved, 0) == nil && (!empty || lacksSaved(s.Record(), saved.Record)) {
 		return kv.Errorf(kv.Unavailable, "%w: its cluster ID is %v, not %v", retry.ErrOtherCluster, cluster, saved.Cluster)
 	} else if !isDenial(result) {
 		return result
 	}
 	c.denied, c.unsaved = time.Now(), nil
+	// A denial counts only for the credential with which the cache was saved.
 	switch {
 	case errors.Is(err, errEmpty), errors.Is(err, errErased), errors.Is(err, errOtherFile):
 	case other, isRemote && cluster == 0:
@@ -111,8 +110,7 @@ func (c *Cache) scheduleRecheck() {
 	}
 }
 
-// recheckSaved checks that the application is still allowed to read the keys in the cache file. For keys in use, a watch reports a
-// revoked permission. The other keys have no watch, so recheckSaved tries to read them from the cluster.
+// recheckSaved checks that the application may still read the keys in the cache file.
 func (c *Cache) recheckSaved() {
 	c.mu.Lock()
 	followed := c.followed
@@ -122,6 +120,7 @@ func (c *Cache) recheckSaved() {
 	if err != nil || saved.Subject != c.options.Subject {
 		return
 	}
+	// Skip the keys that are being watched. Their watch already reports a revoked permission.
 	saved.Reads = slices.DeleteFunc(saved.Reads, func(old keymirror.Read) bool {
 		return slices.ContainsFunc(followed, func(r keymirror.Read) bool { return r.Prefix == old.Prefix && bytes.Equal(r.Key, old.Key) })
 	})
@@ -136,8 +135,8 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether cached keys have disappeared from the cluster. The first argument lists the reads that now find no keys.
-// The result is true if the cache (saved) has keys for one of these reads.
+// lacksSaved reports whether cached keys have disappeared from the cluster. The first argument lists the reads that now find no keys,
+// and the second is the content of the cache.
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

@@ -44,12 +44,12 @@ type Loop struct {
 	// Quiet, MaxQuiet and Spread delay the next read after a change. The loop waits until no key has changed for Quiet, but at most for
 	// MaxQuiet. It then waits for a further random time of up to Spread.
 	Quiet, MaxQuiet, Spread time.Duration
-	// Settle is the trial period for a new configuration. After the application has run with it for this long, the loop calls Ready to
-	// check the application. If Ready succeeds, the loop calls Good with the configuration. The argument of Good is nil if the
-	// configuration has not changed.
+	// Settle is the trial period for a new configuration.
 	Settle time.Duration
-	Ready  func(context.Context) error
-	Good   func(*keymirror.Snapshot)
+	// Ready checks the application at the end of the trial period.
+	Ready func(context.Context) error
+	// Good is called after Ready has succeeded. It receives the configuration, or nil if that has not changed.
+	Good func(*keymirror.Snapshot)
 	// OneAtATime delays a new configuration until the application has run with the current one for the duration [Loop.Settle]. A new
 	// configuration thus always replaces one that is known to work.
 	OneAtATime bool
@@ -139,8 +139,7 @@ func (l *Loop) Record(r Result) {
 	if r.Keys != nil {
 		l.noteCluster(r.Keys)
 	}
-	// l.revision is reported to the cluster as the revision that the application has accepted or rejected. Leave it unchanged if this
-	// reload has only read the same configuration again.
+	// Do not report a new revision to the cluster if this reload has only read the same configuration again.
 	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) {
 		denied := deniedState(r.Keys)
 		if r.Reason == "" || denied == 0 || denied != l.denied {
@@ -204,8 +203,8 @@ func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	}
 }
 
-// deniedState lets [Loop.Record] see whether any key has changed between two attempts that failed with "permission denied". It returns
-// a checksum of the revisions of the readable keys in s. If no read in s was denied, it returns 0.
+// deniedState returns a checksum that shows whether any readable key has changed between two reloads that failed with "permission
+// denied". It returns 0 if no read in s was denied.
 func deniedState(s *keymirror.Snapshot) kv.Revision {
 	reads, sum := s.Record().Reads, kv.Revision(1)
 	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {

@@ -15,11 +15,10 @@ var (
 
 var errNoScopes = errors.New("a cluster has no namespaces, partitions or distances; remove the part that starts with ? or ~")
 
-// cutDatacenter removes the datacenter from a consul-template argument: "app/port@dc1" becomes "app/port". It fails for a datacenter
-// other than this cluster, and for options such as ?ns=.
+// cutDatacenter removes the datacenter from a consul-template argument: "app/port@dc1" becomes "app/port". It fails for another
+// datacenter, and for options such as ?ns=.
 //
-// A real key can also contain "@" or "?". The template functions for keys therefore ignore the error if the unchanged argument names an
-// existing key.
+// Keys can contain "@" and "?" too, so ignore the error if the whole argument is an existing key.
 func (t *Template) cutDatacenter(argument string) (string, error) {
 	rest, match := argument, datacenterSuffix.FindStringSubmatch(argument)
 	switch i := strings.LastIndexByte(argument, '@'); {

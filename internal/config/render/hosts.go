@@ -18,8 +18,7 @@ const (
 
 // hostCache contains the addresses of host names.
 type hostCache struct {
-	// Both maps cache DNS results by host name. The map "used" has the lookups of the template's current execution. The map "earlier"
-	// has those of previous executions, back to the last successful one.
+	// These maps cache DNS results by host name. The first is for the current run of the template, and the second for earlier runs.
 	used, earlier map[string]host
 	// resolve replaces the resolver of the system in tests.
 	resolve func(ctx context.Context, network, name string) ([]netip.Addr, error)

@@ -49,10 +49,10 @@ type Template struct {
 	failed   bool // true if the last call of Render has failed
 	warnings []string
 
-	// "last" is the template's previous output. "now" is the time that the template function "timestamp" uses. This time advances only
-	// when the output changes for another reason.
+	// This is the template's previous output.
 	last []byte
-	now  time.Time
+	// The template function "timestamp" uses this time. It advances only when something else in the output changes.
+	now time.Time
 }
 
 // Delimiters enclose the actions of a template. The defaults are {{ and }}.

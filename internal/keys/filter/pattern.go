@@ -124,10 +124,9 @@ func classCost(pattern string) int {
 	return cost
 }
 
-// firstCharacter returns the first character of a regular expression, and its length in bytes. It decodes only escapes of the form
-// \x{10FFFF}, and returns a backslash for all others. This is precise enough for classCost, because other escapes denote only code
-// points below 512.
+// firstCharacter returns the first character of a regular expression, and its length in bytes.
 func firstCharacter(pattern string) (r rune, size int) {
+	// Decode only escapes like \x{10FFFF}. The others stand for code points below 512, which hardly affect the cost estimate.
 	if rest, ok := strings.CutPrefix(pattern, `\x{`); ok {
 		digits, _, closed := strings.Cut(rest, "}")
 		if n, err := strconv.ParseUint(digits, 16, 21); err == nil && closed {

@@ -54,12 +54,12 @@ func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.E
 
 // effect reports whether ev makes its key start, stop or keep matching the filter. It returns 0 if the watch should omit ev.
 //
-// "earlier" is the watch's previous event for this key in the same transaction, or nil. It is needed because ev.Prev shows only the
-// state before the transaction.
+// The last argument is the key's previous event in the same transaction, or nil.
 func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
 	prev := ev.Prev
 	var before, compacted bool
 	if earlier != nil {
+		// ev.Prev is outdated here: it shows the key as it was before the whole transaction.
 		prev, before = &earlier.KV, earlier.Match != kv.MatchLeave
 	} else {
 		compacted = prev == nil && (ev.Type == kv.DeleteEvent || ev.KV.Version > 1)

@@ -28,11 +28,11 @@ type Copy interface {
 	// Compare looks up k.Key in the local copy. It reports whether the key exists there, and whether it is the same as k. Comparing
 	// revisions is not enough, because another cluster can use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
-	// Apply applies events to the local copy of the keys. An error ends [Run], unless it is temporary or means that a revision is
-	// unavailable.
+	// Apply applies events to the local copy. [Run] retries after a temporary error or an unavailable revision, and ends after any
+	// other error.
 	//
-	// If "listing" is false, the events come from a watch. If it is true, Run is reading all keys, and the events are the differences
-	// from the copy. b.More and [kv.Event.Match] are then set. If this read fails, Run starts it again.
+	// The last argument is true if the events come from comparing all keys with the copy, rather than from a watch. b.More and
+	// [kv.Event.Match] are then set. An interrupted comparison starts over.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
 	// Listed is called each time [Run] has finished reading all keys. The local copy then equals the store at the revision rev.
 	Listed(rev kv.Revision) error
@@ -148,12 +148,13 @@ func (f *follower) list(ctx context.Context) error {
 	return f.copy.Listed(rev)
 }
 
-// checkListing returns errLagging if a member has returned keys at a revision older than the local copy. Accepting them would replace
-// newer data with older data. The older revision is accepted if the cluster was restored or recreated.
+// checkListing returns errLagging if the keys were read from a member that is behind the local copy. Accepting them would replace newer
+// data with older data.
 func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	if rev >= f.revision || f.Level != kv.Eventual {
 		return nil
 	}
+	// A lower revision is fine if the cluster was restored or recreated.
 	switch err := CheckRevision(ctx, f.source, f.Watch.Key, f.revision); {
 	case err == nil:
 		return errLagging

@@ -173,8 +173,7 @@ func (n notifier) Listed(kv.Revision) error {
 
 // Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results.
 //
-// The results omit the keys of locks and queues. Callers would otherwise cache these keys as configuration, or fail to notice that the
-// real configuration is missing.
+// It omits the keys of locks and queues, so that callers do not mistake them for configuration.
 type Snapshot struct {
 	source   pager.Reader
 	origin   pager.Origin

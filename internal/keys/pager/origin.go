@@ -29,13 +29,12 @@ func (o *Origin) Bind(ctx context.Context) context.Context {
 
 // SameOrigin reports whether a response comes from the same cluster as the earlier responses for ctx. A network client calls it for
 // each response. It returns true if ctx has no [Origin].
-//
-// The cluster ID must be unchanged. A restored cluster can keep its ID, so the revision of linearizable reads must also not decrease.
 func SameOrigin(ctx context.Context, level kv.ReadLevel, cluster kv.ClusterID, revision kv.Revision) bool {
 	o, _ := ctx.Value(originKey{}).(*Origin)
 	switch {
 	case o == nil:
 		return true
+	// A restored cluster can keep its ID, so also check that the revision has not gone backwards.
 	case o.cluster != 0 && o.cluster != cluster, level == kv.Strong && revision < o.revision:
 		return false
 	case level == kv.Strong:

@@ -11,8 +11,8 @@ import (
 // [kv.Author.Continues]. It is safe for concurrent use.
 type Writer struct {
 	store kv.KV
-	// The channel "first" holds one value: the revision of the Writer's first write, or 0 if there was none yet. The first write takes
-	// the value out until it has finished, so other transactions wait for it.
+	// This channel holds the revision of the first write, or 0 before that write. It also acts as a lock: it is empty while the first
+	// write runs.
 	first chan kv.Revision
 }
 
@@ -38,9 +38,8 @@ func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return w.store.Txn(kv.WithAuthor(ctx, author), t)
 	}
 	res, err := w.store.Txn(ctx, t)
-	// Remember the revision of the first transaction that changes a key. Later transactions put this revision in Author.Continues, so
-	// that the history groups them together. Ignore a transaction that changed nothing, because its res.Revision may belong to another
-	// client's write.
+	// Remember the revision only if the transaction has changed a key. If it has not, res.Revision may belong to another client's
+	// write.
 	if err == nil && slices.ContainsFunc(res.Ops, func(op kv.OpResult) bool { return op.Kind == kv.OpPut || op.Deleted > 0 }) {
 		first = res.Revision
 	}

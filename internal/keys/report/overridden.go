@@ -18,14 +18,12 @@ const overriddenSuffix = "\x00overridden"
 // application's status report ([kv.ConfigReader]).
 const maxOverriddenBytes = 8 << 10
 
-// MarkOverridden encodes the names of overridden keys for [kv.ConfigReader.Keys]. A key is overridden if an application reads it, but
-// uses another key's value instead.
-//
-// The result is limited to maxOverriddenBytes. Recently changed keys have priority, because a deployment waits for the application's
-// response to these changes.
+// MarkOverridden encodes the keys that an application ignores because other keys take precedence. The result goes into
+// [kv.ConfigReader.Keys], and is cut off at maxOverriddenBytes.
 func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	newestFirst := func(a, b kv.KeyValue) int { return cmp.Compare(b.ModRevision, a.ModRevision) }
 	size := 0
+	// Recently changed keys matter most, because a deployment may be waiting to hear about them.
 	for _, k := range slices.SortedStableFunc(slices.Values(keys), newestFirst) {
 		element := string(k.Key) + overriddenSuffix
 		encoded, _ := json.Marshal(element) // never fails for a string

@@ -45,9 +45,8 @@ func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 // Unpaced undoes [Paced].
 func Unpaced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, nil) }
 
-// InTurn runs a callback that sends requests, and keeps concurrent callbacks from competing for the server's rate limit. Callbacks with
-// the same [Paced] context run in parallel until the limit rejects a request. They then run one at a time, and retry rejected requests.
-// If ctx does not come from Paced, InTurn just runs the callback.
+// InTurn runs a callback that sends requests. While the server rate-limits them, callbacks that share a [Paced] context run one at a
+// time. A callback that was rejected by the rate limit runs again.
 func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (res R, err error) {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil {

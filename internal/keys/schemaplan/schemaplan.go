@@ -22,10 +22,10 @@ type Exempt map[string]bool
 // State reports whether any key k with key <= k < end exists after the planned writes.
 type State func(key, end []byte) (bool, error)
 
-// Check returns the schema violations that the writes would cause. The writes are part of a larger change, whose final state is the
-// last argument.
+// Check returns the schema violations that one batch of a bulk change would cause. The last argument is the state after the whole
+// change.
 //
-// Deleting a required key is allowed if the final state is valid without that key. Check adds such keys to e instead of reporting them.
+// Some deletions are valid only as part of the whole change. Check adds their keys to e instead of reporting them.
 func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
 	schemas := schemasOf(s)
 	if schemas == nil {
@@ -48,9 +48,7 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				// A key that the schema requires may be deleted only together with its whole subtree. For example, if db/ is optional,
-				// db/port may be deleted with all of db/. If no parent is optional, the subtree is everything under the schema's
-				// prefix.
+				// If the key has no optional parent, it may still be deleted together with all keys under the schema's prefix.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
@@ -64,10 +62,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether s is valid without a key that the schema requires. For example, "db/port" may be missing in three cases:
-//
-// (1) There are keys under "db/port/". (2) The key "db" exists, and there are no keys under "db/". (3) The argument "optional" is
-// "db/", and there are no keys under "db/".
+// doesWithout reports whether the state s is still valid without a required key. The last argument is a prefix whose keys may all be
+// missing together.
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)
@@ -75,12 +71,14 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 		return found
 	}
 	hasPrefix := func(prefix string) bool { return has(prefix, kv.Prefix([]byte(prefix))) }
+	// The key "db/port" is not needed if keys under "db/port/" take its place.
 	ok = hasPrefix(required + "/")
 	for name := required; !ok && failure == nil && strings.LastIndexByte(name, '/') > 0; {
 		name = name[:strings.LastIndexByte(name, '/')]
 		if hasPrefix(name + "/") {
 			break
 		}
+		// A whole subtree, say "db/", is gone. That is valid if the subtree is optional, or if a single key "db" takes its place.
 		ok = name+"/" == optional || has(name, []byte(name+"\x00"))
 	}
 	if failure != nil && kv.CodeOf(failure) == kv.PermissionDenied {

@@ -28,9 +28,9 @@ type Access interface {
 // all credentials that they have created.
 type Offboarding struct {
 	Who string
-	// Keep lists credentials that must not be revoked. KeepBefore, if set, also keeps those that were last changed before that time.
-	// Credentials that were created using a kept credential are kept too.
-	Keep       []string
+	// Keep lists credentials that must not be revoked. Keeping a credential also keeps those that were created with it.
+	Keep []string
+	// KeepBefore, if set, keeps the credentials that have not changed since this time.
 	KeepBefore time.Time
 	DryRun     bool
 }

@@ -20,12 +20,12 @@ type Probe struct {
 
 type probeKey struct{}
 
-// probeTimeout is the timeout of the read in sendProbe; see [Probe]. The member normally recognizes the probe's key and answers at
-// once. But if a wrapper around the store rewrites the key, the member executes a normal read, which blocks while there is no leader.
+// probeTimeout limits how long sendProbe waits. A probe that the member does not recognize becomes a normal read, which blocks while
+// there is no leader.
 const probeTimeout = time.Second
 
-// sendProbe finds the member behind a wrapped store, by sending a special read through the wrappers; see [Probe]. It returns nil if no
-// member recognizes the read. The second result is true if the key and value in the response were not modified by a wrapper.
+// sendProbe uses a [Probe] to find the member behind a wrapped store, or returns nil. The second result is true if the wrappers pass
+// keys and values through unchanged.
 func sendProbe(store kv.Store) (_ *Member, unchanged bool) {
 	p := &Probe{key: "concord-probe-" + rand.Text()}
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), probeKey{}, p), probeTimeout)
@@ -43,10 +43,8 @@ func ProbeOf(ctx context.Context) *Probe {
 	return p
 }
 
-// Respond lets the member m answer a probe. A probe is a read of the special key p.key, with which [Find] discovers the member behind a
-// wrapped store. Respond records m, and returns p.key as both key and value.
-//
-// It returns false for any other key, for example one that a wrapper has rewritten. The member must then do a normal read.
+// Respond registers the member m in the probe, and returns the response for the probe's read. It returns false if the key is not the
+// probe's key. The member must then do a normal read.
 func (p *Probe) Respond(m Member, key []byte) (_ kv.RangeResult, ok bool) {
 	p.member.Store(&m)
 	echo := kv.KeyValue{Key: []byte(p.key), Value: []byte(p.key), Version: 1}

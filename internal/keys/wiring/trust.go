@@ -18,8 +18,8 @@ type Trust interface {
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
 	// CountLogins returns how many current JWT logins have matched each login rule, by rule name.
 	CountLogins() map[string]int
-	// Offboarded reports whether the named caller's access was revoked at or after the time at which its JWT was issued. See
-	// [Offboarding] and [trust.Login.IssuedAt].
+	// Offboarded reports whether an [Offboarding] has revoked the named caller's JWT. An offboarding revokes all JWTs issued up to that
+	// moment; see [trust.Login.IssuedAt].
 	Offboarded(name string, issuedAt int64) bool
 	// ExplainRules answers the permission query q for a caller that has logged in with a JWT. The first argument identifies the login
 	// rules that the JWT has matched; see [trust.Rule.Serial].

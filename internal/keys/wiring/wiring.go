@@ -53,8 +53,7 @@ func NewHandle(owner kv.Store, source Source) Handle { return Handle{owner: owne
 
 func (h Handle) wiringHandle() Handle { return h }
 
-// offeredBy returns the member that provides the store, or nil if the store has no [Handle]. A Handle that a wrapper inherits by
-// embedding another store does not count, because the wrapper may rewrite the keys of requests.
+// offeredBy returns the member that provides the store, or nil if the store has no [Handle] of its own.
 func offeredBy(store kv.Store) *Member {
 	holder, ok := store.(interface{ wiringHandle() Handle })
 	if !ok {
@@ -91,8 +90,8 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 	}
 	m := *all
 	m.Capabilities = declared
-	// The store may be a wrapper that rewrites key names, for example by adding a prefix. m.History, m.Quotas and m.Schemas would
-	// bypass the wrapper, and use the wrong names. Remove them, unless the wrapper itself provides them.
+	// A wrapper may rewrite keys, for example by adding a prefix. Drop the features that would bypass the wrapper and so use the wrong
+	// keys.
 	if !unchanged && m.Owner != any(store) {
 		m.History = nil
 		m.Quotas = nil

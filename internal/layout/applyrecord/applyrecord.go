@@ -13,8 +13,8 @@ import (
 // name.
 const Prefix = kv.ReservedPrefix + "apply/"
 
-// Scopes returns the prefixes to search to learn whether 'concord apply' manages the given key. For "a/b/c", these are [Prefix],
-// Prefix+"a/" and Prefix+"a/b/". Searching Prefix alone is enough. The longer prefixes are for callers that may not read all of Prefix.
+// Scopes returns the prefixes under which 'concord apply' may have recorded that it manages a key. For "a/b/c", these are [Prefix],
+// Prefix+"a/" and Prefix+"a/b/". The longer ones are for callers that lack permission to read all of Prefix.
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
 	for i := range len(key) {
@@ -47,9 +47,8 @@ type Entry struct {
 	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in bytes. It is nil if the length is
 	// unknown.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
-	// Released is true if this configuration has dropped the key, but another configuration still contains the key. That configuration
-	// may delete the key later. This Entry is kept so that its revisions can then show whether a client has changed the key in the
-	// meantime.
+	// Released is true if the key was dropped from this configuration, but another configuration still uses it. The entry is kept so
+	// that a later deletion can check whether someone has edited the key.
 	Released bool `json:"released,omitempty"`
 }
 
@@ -58,14 +57,14 @@ type record struct {
 	Keys []Entry `json:"keys"`
 }
 
-// Decode parses k.Value, which lists the keys that 'concord apply' manages for one configuration. Each entry has the revisions at which
-// its key was created and changed. Decode replaces a revision of 0 with k.ModRevision.
+// Decode parses the stored list of the keys that 'concord apply' manages for one configuration.
 func Decode(k *kv.KeyValue) ([]Entry, error) {
 	var stored record
 	if err := json.Unmarshal(k.Value, &stored); err != nil {
 		return nil, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", k.Key, err)
 	}
 	for i, e := range stored.Keys {
+		// A stored 0 stands for the revision at which the list itself was written.
 		stored.Keys[i].Version = Version{Created: cmp.Or(e.Created, k.ModRevision), Changed: cmp.Or(e.Changed, k.ModRevision)}
 	}
 	return stored.Keys, nil

@@ -28,8 +28,7 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	case inQueue(key, k):
 		return kv.ClassQueue
 	case strings.HasSuffix(key, lockkey.LastRun):
-		// The suffix alone makes this a lock key, whether or not the key has a TTL. The client libraries use the same rule, because
-		// watch events do not show them the TTL.
+		// Decide by the suffix alone, as the client libraries do. They cannot check the TTL, because watch events do not include it.
 		return kv.ClassLock
 	}
 	if _, ok := lockkey.Name(k.Key, k.Lease); ok {

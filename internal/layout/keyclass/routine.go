@@ -30,9 +30,8 @@ const (
 	IfBeforeClaim
 )
 
-// Routine decides whether a key change counts as automatic activity of an application, such as taking a lock. [Always] means yes, and
-// [Never] means no. Any other result, such as [IfSameValue], is a condition that the caller must check. The arguments are the old key,
-// the new key and the author.
+// Routine decides whether a key change is automatic activity of an application, such as taking a lock. The result is [Always], [Never],
+// or a condition that the caller must check.
 func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	switch class := OfChange(before, after); {
 	case class == "" || a.Message != "":
@@ -49,15 +48,13 @@ func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	return Always
 }
 
-// routineOfService implements [Routine] for the service registry: it decides whether a key change was made automatically.
-//
-// Changes of health states and of records about failed instances count as automatic. A change of any other key without a lease counts
-// as manual, because people usually write such keys, for example to disable an instance.
+// routineOfService decides whether a change in the service registry was made automatically; see [Routine].
 func routineOfService(before, after *kv.KeyValue) Condition {
 	switch kind, _ := servicekey.Parse(string(cmp.Or(after, before).Key)); {
 	case kind == servicekey.Health || kind == servicekey.Retained || kind == servicekey.Crash:
 		return Always
 	case before != nil && before.Lease == 0 || after != nil && after.Lease == 0:
+		// Keys without a lease are usually written by people, for example to disable an instance.
 		return Never
 	case before != nil && after != nil:
 		return IfSameValue
@@ -65,11 +62,10 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 	return Always
 }
 
-// routineOfQueue implements [Routine] for work queues: changes by workers are routine, and manual changes are not. A worker's change of
-// a job is recognized because it also changes the job's claim, the key that locks the job. A change of a permanently failed job (dead
-// letter) is never routine.
+// routineOfQueue decides whether a change in a work queue was made by a worker rather than by hand; see [Routine].
 func routineOfQueue(before, after *kv.KeyValue) Condition {
 	switch dir, name := path.Split(string(before.Key)); {
+	// A worker always changes a job together with its claim, the key that locks the job.
 	case strings.HasSuffix(dir, queuekey.Jobs) && after == nil:
 		return IfBeforeClaim
 	case strings.HasSuffix(dir, queuekey.Jobs):
@@ -86,8 +82,7 @@ func ClaimOf(job []byte) string {
 	return strings.TrimSuffix(dir, "jobs/") + "claims/" + entry
 }
 
-// Intervention returns a context for a manual change, such as 'lock break', that must be visible in the history. The history hides
-// routine writes to locks, unless they have a message. So Intervention adds the message, if ctx has none yet.
+// Intervention returns a context that makes a manual change, such as 'lock break', visible in the history.
 func Intervention(ctx context.Context, message string) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {
@@ -95,6 +90,7 @@ func Intervention(ctx context.Context, message string) context.Context {
 	} else if kv.CallerOf(ctx) == nil {
 		author.Interface = kv.InterfaceEmbedded
 	}
+	// The history never hides a change that has a message.
 	author.Message = cmp.Or(author.Message, message)
 	return kv.WithAuthor(ctx, author)
 }

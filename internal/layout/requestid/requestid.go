@@ -14,10 +14,10 @@ var ErrReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different reques
 
 const mark = 0x7ffe << 48
 
-// Fingerprint hashes the content of a request. Use the hash as [kv.RequestID.Seq] if each request has its own client ID.
+// Fingerprint hashes a request, so that the store can tell a retry from a different request with the same ID. From feature level 4 on,
+// the different request fails with [ErrReused].
 //
-// The store can then tell a retry from a different request that reuses the ID. At feature level 4 or higher, such a reuse fails with
-// [ErrReused].
+// Use the hash as [kv.RequestID.Seq] if each request has its own client ID.
 func Fingerprint(content []byte) uint64 {
 	sum := sha256.Sum256(content)
 	return mark | binary.BigEndian.Uint64(sum[:])>>16

@@ -58,9 +58,8 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits checks two rules for the keys under a prefix that has a strict schema. First, configuration keys must have no lease or
-// TTL. Second, the number and the total size of the keys are limited, because each write scans them all. Keys of locks and jobs count
-// towards these limits too.
+// CheckLimits checks the limits that a schema in strict mode places on the keys under its prefix. Pass all keys, including those of
+// locks and jobs.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {
@@ -71,6 +70,7 @@ func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 			return &kv.Violation{Key: string(op.Key), Rule: "strict", Expected: "a key without a lease or TTL"}
 		}
 	}
+	// The prefix must stay small, because each write scans all its keys.
 	if len(keys) > kv.MaxStrictKeys || size > kv.MaxStrictBytes {
 		expected := fmt.Sprintf("at most %d keys and %d MiB in the prefix", kv.MaxStrictKeys, kv.MaxStrictBytes>>20)
 		return &kv.Violation{Key: prefix, Rule: "strict", Expected: expected}

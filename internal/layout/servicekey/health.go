@@ -9,15 +9,14 @@ import (
 )
 
 // HealthValue is the health state of a service instance, stored as JSON in a [Health] key.
-//
-// A disabled instance is stored as "down", without a lease. Clients of Concord's first release need this, because they do not know
-// about disabling. CheckState and CheckReason then hold the real result of the health check.
 type HealthValue struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"`
 	// Since is the time at which the check began to fail, in Unix milliseconds, or 0.
 	Since int64 `json:"since,omitempty"`
 
+	// Clients of Concord's first release ignore Disabled. For their sake, a disabled instance is also stored as "down", without a
+	// lease.
 	Disabled bool `json:"disabled,omitempty"`
 	// CheckState holds the result of the health check while the service instance is disabled. It is empty if the instance has no health
 	// check.
@@ -98,9 +97,10 @@ func registeredBy(op *kv.Op) (_ Ref, ok bool) {
 	return ref, kind == Instance
 }
 
-// KeepDisabled keeps a disabled service instance disabled when ops registers it again. It returns a copy of ops that also sets the
-// instance's health to "down"; see [HealthValue.During]. Any new operations are appended at the end. The callback must return the
-// current value of a key.
+// KeepDisabled prevents a disabled service instance from becoming enabled by registering again. It returns a copy of ops that also sets
+// the instance's health to "down". Existing operations keep their positions.
+//
+// The callback must return the current value of a key.
 func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool)) []kv.Op {
 	out := slices.Clone(ops)
 	for i := range ops {
@@ -130,9 +130,10 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 // [ProtectivePuts]. It is enough for a crash record: the instance's registration (8 KiB), the crash reason and the program's output.
 const maxProtective = 16 << 10
 
-// ProtectivePuts returns the puts of t if they must succeed even when the store is out of space, and otherwise nil. This applies if all
-// puts only record the state of service instances, such as their health. Without these updates, clients would keep using failed
-// instances.
+// ProtectivePuts returns the puts of t if they only update the state of service instances, such as their health. Otherwise it returns
+// nil.
+//
+// Even a full store must accept these puts, or clients would keep using failed instances.
 func ProtectivePuts(t *kv.Txn) []kv.Op {
 	puts := appendPuts(nil, t)
 	for _, put := range puts {

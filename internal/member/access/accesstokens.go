@@ -76,11 +76,9 @@ func (a *Access) checkRootRemains(ctx context.Context, id kv.TokenID) error {
 	return nil
 }
 
-// recordRevocation writes a key ([revokedkey.Of]) that tells a revoked token from one that never existed. It does so only for a
-// non-expiring root token, and only if the caller is root.
+// recordRevocation stores a marker that a permanent root token was revoked; see [revokedkey.Of].
 //
-// Call it before revoking the token, so that a crash cannot leave a revoked token without this key. The key has no effect while the
-// token still exists.
+// Call it before revoking the token, so that a crash cannot lose the marker. The marker has no effect while the token exists.
 func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	var permitted bool
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Expired reports whether an access token or external login has expired according to the local wall clock. Such a token can still
-// exist, because the cluster time stops while the cluster is down. The last argument is the token's short ID; see [kv.TokenID.Mark].
+// Expired reports whether the token or login with the given [kv.TokenID.Mark] has expired by the local wall clock. The state machine
+// may expire it later, because its clock stops while the cluster is down.
 func Expired(m *machine.Machine, mark uint64) bool {
 	deadline := m.WallDeadline(mark)
 	return deadline != 0 && m.AuthTables().Enabled() && time.Now().UnixMilli() >= deadline

@@ -79,8 +79,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
-	// The plan keeps credentials that the audit log shows as unchanged since r.KeepBefore. If that log has a gap, fail instead: an
-	// attacker may have changed a credential and erased the record.
+	// Only the audit log can prove that a credential is old enough to keep. Do not trust an incomplete log: an attacker may have
+	// changed the credential and erased the record.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),
@@ -107,11 +107,11 @@ var changingActions = map[string]string{
 	"token create": "token:", "user add": "user:", "user passwd": "user:", "rule set": "rule:", "issuer set": "issuer:",
 }
 
-// changedSince returns the names of the credentials that were created or changed since the given time. It reads the audit log,
-// because no other source has the wall-clock times of these changes. The result gap is empty if the audit log is complete
-// since that time. Otherwise gap explains why records may be missing.
+// changedSince returns the names of the credentials that were created or changed since the given time. If the list may be incomplete,
+// the second result says why.
 func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map[string]bool, gap string, err error) {
 	changed = map[string]bool{}
+	// Only the audit log has the wall-clock times of credential changes.
 	q := kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Since: since, Limit: kv.MaxHistoryLimit}
 	for {
 		page, err := a.host.Records(ctx, q)

@@ -12,16 +12,17 @@ import (
 // A copy of a cluster has the cluster ID and the backup settings of the original. It would add its own changes to the backups of the
 // original, and delete those that have expired. Its schedule is therefore paused, as after a restore.
 
-// copyMarker pauses the backups of a cloned cluster: a backup schedule counts as paused if its Marker field has this prefix. The prefix
-// is needed because no Raft command can set the Paused field. When an operator confirms the schedule, Marker is overwritten, which ends
-// the pause.
+// copyMarker is put in front of a backup schedule's Marker field to pause the backups of a cloned cluster. The pause ends when an
+// operator confirms the schedule, which overwrites Marker.
+//
+// The Paused field cannot be used for this, because no Raft command sets it.
 const copyMarker = "copy."
 
 // schedule returns the backup schedule from this member's state. If this cluster runs on a copy of another cluster's data, the result
 // is marked as paused. This applies even before [Host.PauseCopy] has stored the pause.
 func (h *Host) schedule() kv.StoredBackupSchedule {
-	// Call IsNewCopy before reading the schedule, because IsNewCopy turns false once another goroutine has stored the pause. In the
-	// opposite order, a pause stored between the two reads would be missed by both. A cloned cluster could then write backups.
+	// Call IsNewCopy first, because it turns false once a paused schedule is stored. In the other order, a clone could read the
+	// unpaused schedule, then get false, and write backups.
 	isNewCopy := h.IsNewCopy()
 	s := h.Machine.BackupSchedule()
 	marker, isMarked := strings.CutPrefix(s.Marker, copyMarker)
@@ -31,7 +32,7 @@ func (h *Host) schedule() kv.StoredBackupSchedule {
 }
 
 // PauseCopy pauses scheduled backups if this cluster was just cloned from another one. The clone would otherwise modify the original's
-// backups. If the cluster has no stored schedule, PauseCopy stores a paused one with this member's settings.
+// backups.
 //
 // In a new clone, it blocks until [Host.SetScheduler] has been called.
 func (h *Host) PauseCopy(ctx context.Context) error {
@@ -54,6 +55,7 @@ func (h *Host) PauseCopy(ctx context.Context) error {
 	if storesPause(s) || !h.IsNewCopy() {
 		return nil
 	}
+	// If there is no stored schedule to pause, create one from this member's settings.
 	if s.Destination == "" {
 		removed := s.BackupSchedule // the retention and the encryption of a removed schedule still apply
 		s.BackupSchedule = *h.Report().Own
@@ -80,15 +82,15 @@ func storesPause(s kv.StoredBackupSchedule) bool {
 	return s.Paused || strings.HasPrefix(s.Marker, copyMarker)
 }
 
-// checkRemoval returns an error if it is unsafe to remove the stored backup schedule. A clone of another cluster stores a paused
-// schedule. If that schedule were removed, the member would fall back to its local backup settings, which may point to the original
-// cluster's backup destination.
+// checkRemoval returns an error if it is unsafe to remove the stored backup schedule.
 func (h *Host) checkRemoval() error {
 	isPausedCopy := strings.HasPrefix(h.Machine.BackupSchedule().Marker, copyMarker)
 	own := h.Report().Own
 	if !isPausedCopy || own == nil || own.Destination == "" {
 		return nil
 	}
+	// Without a stored schedule, a member uses its local backup settings. In a cloned cluster, those may point to the original's
+	// backups.
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
 		"this cluster is a copy, and would store backups in %s without its paused schedule; nothing was changed", own.Destination),
 		"first remove the setting backup-to from all members, or confirm the schedule if no other cluster uses this destination")

@@ -86,9 +86,9 @@ type Addresses struct {
 	changed     chan struct{}            // closed and replaced after each change
 }
 
-// NewAddresses returns the Addresses for the member self. start is the number of times that this member has started. If
-// network is not nil, the member's addresses are updated when the IP addresses of the machine change, and the callback moved
-// runs after each update.
+// NewAddresses returns the address tracker of a member. The second argument counts how often the member has started.
+//
+// Pass a non-nil network to follow changes of the host's IP addresses. The callback then receives the member's new addresses.
 func NewAddresses(self kv.Member, start uint64, network *Network, moved func(peer, client []string)) *Addresses {
 	a := &Addresses{
 		configured: self, network: network, moved: moved, own: Announcement{Addrs: self.PeerAddrs, Start: start},
@@ -174,12 +174,11 @@ func (a *Addresses) learn(own, other *Card) {
 			changed = changed || !slices.Equal(next.Addrs, old.Addrs)
 		}
 	}
-	// If the peer has a wrong address for this member, announce the correct address with a higher version number. Peers keep the
-	// address with the highest version, the pair (Start, Change). A wrong address can occur after this member's data directory was
-	// copied or rolled back.
+	// The peer can have a wrong address for this member, for example after the data directory was copied or rolled back.
 	known := other.Announced[own.Member]
 	isWrong := len(known.Addrs) > 0 && !slices.Equal(known.Addrs, a.own.Addrs)
 	if isWrong && !a.own.newerThan(known) {
+		// Peers keep the address with the highest version (Start, Change), so give the correct address a higher one.
 		a.own.Start = known.Start
 		a.own.Change = known.Change + 1
 		changed = true

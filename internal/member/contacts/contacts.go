@@ -200,8 +200,7 @@ func (e *Exchange) Contact(ctx context.Context, addr string) (otherHistory bool)
 	return err == nil && e.receive(other)
 }
 
-// Serve answers a process that has introduced itself with its [Card], a description of a member. Serve processes that description, and
-// returns the one of this member.
+// Serve handles the status message of another process, and replies with this member's own status.
 func (e *Exchange) Serve(other *Card) *Card {
 	e.receive(other)
 	return e.card()

@@ -17,21 +17,18 @@ import (
 )
 
 const (
-	// otherExpiry is how long this member remembers a member of a conflicting cluster that no longer responds. A disaster recovery can
-	// leave two conflicting clusters; see [Histories]. If this cluster rejects writes because of that other member, the time limit does
-	// not apply.
+	// otherExpiry is how long to remember a peer from a conflicting cluster after it stops responding; see [Histories].
 	otherExpiry = 10 * time.Minute
 	maxOthers   = 64
 
 	// neighbourRounds is how long the status message ([Card]) of another member of this cluster is kept. The unit is
 	// [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
-	// decisionRounds is how long a member keeps announcing which part of a split cluster the operator has chosen to keep; see
-	// [Card.Decided]. The unit is [HistoriesConfig.Interval].
+	// decisionRounds is how long a member keeps telling its peers that the operator has chosen to keep its data; see [Card.Decided].
+	// The unit is [HistoriesConfig.Interval].
 	decisionRounds = 12 * slowRounds
-	// silentRounds is the number of consecutive failed requests after which a member of a conflicting cluster counts as gone. Such a
-	// cluster can remain after a disaster recovery; see [Histories]. The number is above 1 because a running member can also miss a
-	// request.
+	// silentRounds is how many requests in a row a peer must miss to count as gone. One is not enough, because a running peer can miss
+	// a request too.
 	silentRounds = 4
 )
 
@@ -54,8 +51,8 @@ type HistoriesConfig struct {
 // see [Histories].
 type Conflict struct {
 	Found string
-	// Reject is true if this member must reject writes. Two conditions must hold: a disaster recovery has created this member's
-	// cluster, and the members that the recovery left out have had their own leader.
+	// Reject is true if this member must reject writes. This happens in a recovered cluster once the old cluster has been seen with a
+	// leader.
 	Reject bool
 	// BothRecovered is true if this cluster and a conflicting one were created by separate disaster recoveries.
 	BothRecovered bool
@@ -89,10 +86,7 @@ type other struct {
 	memberfile.Other
 	last time.Time // the time of its last card, or the start of this process
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
-	// abandoned is true if the peer belongs to a conflicting cluster, and an operator has decided against that cluster. The operator
-	// does so by keeping this member's data, or by discarding data in the other cluster.
-	//
-	// This member forgets an abandoned peer once it stops responding. The flag is cleared if the peer reports a leader again.
+	// abandoned is true if an operator has decided to give up the peer's cluster. The peer is then forgotten once it stops responding.
 	abandoned bool
 	missed    int // rounds since its last card
 }
@@ -155,11 +149,12 @@ func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// The sender does not know of the last disaster recovery. If it has the ID of the member that ran the recovery, it must be an
-	// outdated process, so exclude it. Any other sender in the member list merely lags behind, so accept it.
+	// The member that ran the last disaster recovery must know of it. A sender that has its ID but does not know is an outdated
+	// process.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
+	// A sender that is in the member list merely lags behind, so accept it.
 	return !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == s.Member })
 }
 
@@ -260,24 +255,20 @@ func (h *Histories) Rejoins(addrs []string) {
 	h.update()
 }
 
-// forget removes the members with the given addresses from h.others, the known members of conflicting clusters.
-//
-// If it removes any, each remaining member will be dropped as soon as that member stops responding. Otherwise, a destroyed machine
-// would stay listed, and the conflict would never end.
+// forget removes the peers with the given addresses from the known members of conflicting clusters.
 func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
 	if len(h.others) < count {
+		// Give up the remaining members too. A member whose host was destroyed would otherwise keep the conflict open forever.
 		h.abandon(time.Now())
 	}
 }
 
-// abandon records that, at the given time, an operator has chosen to keep this cluster and to give up its duplicates. A member of a
-// duplicate cluster is then forgotten once it stops responding.
-//
-// A duplicate that has had a leader after that time is still in use, and is not given up.
+// abandon records an operator's decision, made at the given time, to give up the clusters that conflict with this one.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
+		// A cluster that has had a leader since the decision is still in use, so do not give it up.
 		o.abandoned = o.abandoned || !o.led.After(decided)
 	}
 }
@@ -325,9 +316,8 @@ func (h *Histories) targets() (addrs []string) {
 	return addrs
 }
 
-// endRound cleans up after this member has exchanged status messages ([Card]) with the other processes. The argument is the start time
-// of that exchange. endRound deletes outdated messages. It also forgets a member of a conflicting cluster if that member has been
-// silent for too long.
+// endRound forgets outdated status messages and silent peers. Call it after each round of status messages, with the time at which the
+// round began.
 func (h *Histories) endRound(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -342,13 +332,14 @@ func (h *Histories) endRound(began time.Time) {
 		if o.abandoned {
 			return o.missed >= silentRounds
 		}
+		// If a peer is the reason why this member rejects writes, silence alone must not end the conflict.
 		return began.Sub(o.last) > otherExpiry && !stopsWrites(o.Other)
 	})
 	h.update()
 }
 
-// stopsWrites reports whether this member must reject writes because of a split brain with the member o. That is the case if o has
-// missed this cluster's disaster recovery, and has reported a leader of its own. See [Conflict.Reject].
+// stopsWrites reports whether the peer o is evidence of a split brain: it was left out of a disaster recovery, and has reported its own
+// leader. This member must then reject writes.
 func stopsWrites(o memberfile.Other) bool { return o.Older && o.HadLeader }
 
 // update recomputes whether another cluster conflicts with this one; see [Histories.Conflict]. It also saves h.recoveries and the list
@@ -364,8 +355,8 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// The options Rejoin and Keep decide which data survives a conflict between two clusters. An option counts only if the operator
-	// sets it after the conflict was detected. An option that is already set may just be left over from an earlier start.
+	// Rejoin and Keep may resolve a conflict only if the operator sets them in response to it. An option that is already set could be a
+	// leftover, and must not decide which data survives.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

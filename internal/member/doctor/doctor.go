@@ -209,9 +209,8 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	}
 }
 
-// lingering wraps a diagnostic check, so that a connection problem stays in its results for the time [wiring.Linger]. This is needed
-// because only some measurements reveal packet loss. For a problem that is no longer detected, [kv.Finding.Ended] is the time of its
-// last detection.
+// lingering wraps a diagnostic check, so that it keeps reporting a connection problem for a while ([wiring.Linger]). A single
+// measurement can miss packet loss.
 func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
 	type measurement struct {
 		kv.Finding

@@ -142,11 +142,7 @@ func (d *Doctor) lackOfCPU() (_ kv.Condition, lacks bool) {
 	return kv.Condition{Name: "cpu", Minor: true, Reason: reason, Next: cpuAdvice}, delay > 0
 }
 
-// starvation detects a lack of CPU time from how late recent timers have fired. If CPU time is lacking, it returns the longest delay,
-// and otherwise 0.
-//
-// The evidence is one long delay, or many short ones. Short delays add up: a disk write or round trip waits for the CPU several times,
-// and can then take 100 ms.
+// starvation returns the longest timer delay if the delays show that the process lacks CPU time, and otherwise 0.
 func starvation(delays []time.Duration) time.Duration {
 	const late, minLate, paused = 30 * time.Millisecond, 8, time.Second
 	count := 0
@@ -155,6 +151,7 @@ func starvation(delays []time.Duration) time.Duration {
 			count++
 		}
 	}
+	// Many short delays count too. One disk write waits for the CPU several times, so they can add up to 100 ms.
 	if worst := slices.Max(delays); count >= minLate || worst >= paused {
 		return worst
 	}

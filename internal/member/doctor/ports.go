@@ -101,9 +101,8 @@ func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs .
 // isClosedPort reports whether a result of connect shows a port that accepts no connection.
 func isClosedPort(err error) bool { return err != nil && !errors.Is(err, errUntested) }
 
-// ofAbsent tests the ports of a disconnected member to find the cause. It detects two problems. The peer port is closed although the
-// client port works. Or the peer port accepts connections but nothing answers, as with a paused process. For a stopped member, it
-// returns nil.
+// ofAbsent tests the ports of a disconnected member to find the cause, such as a firewall or a paused process. It returns nil if the
+// member has simply stopped.
 func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	switch err := connect(ctx, p.host.Peers.Addrs(m)); {
 	case err == nil && p.leads() && p.host.Reports.IsSilent(ctx, m):
@@ -121,8 +120,8 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	return nil
 }
 
-// closedToNewConnections finds members that are still connected, but whose peer port accepts no new connections. A firewall can cause
-// this, and the problem would stay hidden until a restart. Only members without a status report in o are tested.
+// closedToNewConnections finds connected members whose peer port accepts no new connections, for example because of a firewall. This
+// problem would otherwise stay hidden until a restart.
 func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []kv.Finding {
 	if !d.runs.Load() || d.host.Transport == nil {
 		return nil

@@ -138,8 +138,6 @@ func (r *Record) RecordSlow(s kv.SlowRequest) {
 }
 
 // setCurrent records the given problems as ongoing, and marks all other recorded problems as ended.
-//
-// The caller sets Finding.Ended on a problem that the latest check did not see. Such a problem is still recorded as ongoing.
 func (r *Record) setCurrent(current []kv.Finding) {
 	now := r.lock()
 	defer r.mu.Unlock()
@@ -151,6 +149,7 @@ func (r *Record) setCurrent(current []kv.Finding) {
 		}
 	}
 	for _, f := range current {
+		// Here, a nonzero f.Ended only means that the latest check did not see the problem. It still counts as ongoing.
 		lingers := f.Ended != 0
 		f.Subject = shorten(f.Subject)
 		f.Problem = shorten(f.Problem)

@@ -18,8 +18,7 @@ func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: sho
 // period is an interval of time. Its ends are in milliseconds since 1970.
 type period struct{ from, to int64 }
 
-// occurrences lists the kinds of problems that have no duration, such as a crash. 'concord doctor' keeps showing them for the time
-// [wiring.Linger], but must not claim that they lasted so long.
+// occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor' must not show a duration for them.
 var occurrences = strings.Fields("crash pause empty_start elections slow_requests refusals throttled token_expired large_reads")
 
 const (
@@ -130,14 +129,13 @@ func mayCause(cause, effect kv.Finding) bool {
 	return slices.Contains(strings.Fields(kinds), effect.Kind)
 }
 
-// coincide reports whether the timing allows one problem to be the cause of another: each occurrence of the effect must overlap the
-// cause. A small gap is allowed, because a crash is reported late, after the restart.
-//
-// A cause that has ended never explains an ongoing effect. Otherwise, an old problem would hide a current one.
+// coincide reports whether one problem was present whenever another one occurred, and so could be its cause.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
+	// A problem that has ended must not hide one that is still going on.
 	if cause.Ended != 0 && effect.Ended == 0 {
 		return false
 	}
+	// The times need not match exactly. A crash, for example, is reported only after the restart.
 	tolerance := wiring.Linger.Milliseconds()
 	causes := slices.Clone(periods[problemOf(cause)])
 	if cause.Ended == 0 {

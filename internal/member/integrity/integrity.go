@@ -61,8 +61,8 @@ const (
 	// These times are multiples of checker.unit.
 	probeInterval = 2 // between two test writes
 	probeLimit    = 2 // after which a test write counts as stalled
-	// lossDelay is the minimum time, in multiples of checker.unit, that a member keeps running after its data directory was deleted.
-	// Stopping at once is risky: if the directories of all members were deleted, the data exists only in memory.
+	// lossDelay is the minimum time that a member keeps running after its data directory was deleted. Its memory may hold the last copy
+	// of the data.
 	lossDelay = 5
 	minPause  = 20 // between two checks of all files
 
@@ -114,8 +114,7 @@ func (c *checker) publish(ctx context.Context) error {
 	return nil
 }
 
-// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced. The member's memory may then hold
-// the last copy of the data. So the stop is delayed until a majority of the voters works without this member.
+// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
 	since := time.Now()
@@ -129,6 +128,7 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 		case detached && !wasDetached:
 			since = time.Now()
 			h.Log.Error("the data directory was deleted, moved or replaced; this member stores no more writes", "dir", h.Dir)
+		// This member's memory may hold the last copy of the data. Do not stop until the other voters have a quorum without it.
 		case detached && time.Since(since) > lossDelay*c.unit && h.OthersServe(ctx):
 			return kv.Errorf(kv.DataLoss, "the data directory %s was deleted, moved or replaced while the member was running; "+
 				"the other members have the data: start this member again", h.Dir)

@@ -109,12 +109,12 @@ func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results 
 	}
 }
 
-// Snapshot is like the state machine's Snapshot, but writing the snapshot also syncs the journal to disk. After a crash, lost journal
-// records are rebuilt by replaying the Raft log. That replay starts at the snapshot, so all older records must already be on disk.
+// Snapshot is like the state machine's Snapshot, but writing the snapshot also syncs the journal to disk.
 func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func()) {
 	writeState, release := m.Machine.Snapshot()
 	return func(w io.Writer) error {
 		err := writeState(w)
+		// After a crash, replaying the Raft log rebuilds only the journal records after the snapshot. All older ones must be on disk.
 		m.s.journal.Sync()
 		return err
 	}, release
@@ -261,16 +261,15 @@ func (s *Service) Limit() (size int64, tooLarge bool) {
 	return space.Budget, !fits
 }
 
-// maxRetainedForJournal is how many bytes of changes may wait to be written to the journal while the member is at its memory limit.
-// Compaction cannot free waiting changes, so [Service.FreeMemory] discards them above this size.
+// maxRetainedForJournal limits the journal's write queue while the member is short of memory, in bytes. Compaction cannot free that
+// queue, so [Service.FreeMemory] has to.
 const maxRetainedForJournal = 16 << 20
 
 // FreeMemory discards history records that are still queued for the journal on disk. It does so only if they hold more than
 // maxRetainedForJournal bytes of memory.
 func (s *Service) FreeMemory() { s.feed.Shed(maxRetainedForJournal) }
 
-// FreeDisk shrinks the change history on disk to its permitted size. It first deletes records of frequent changes, such as heartbeats,
-// as [Service.Limit] does. If that is not enough, it also deletes records of ordinary and administrative changes.
+// FreeDisk shrinks the journal to its permitted size. Unlike [Service.Limit], it deletes records of any kind if necessary.
 func (s *Service) FreeDisk() {
 	if size, tooLarge := s.Limit(); tooLarge {
 		s.journal.Shrink(size, kv.SeriesMain|kv.SeriesAdmin)

@@ -85,8 +85,8 @@ func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotatio
 	return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
 }
 
-// CheckLevel returns an error if the feature level of the cluster is below 3. Key rotation needs that feature level to record
-// which machine an access token belongs to.
+// CheckLevel returns an error if the cluster's feature level is too low for key rotation. Rotation must know which host owns an access
+// token, and that is recorded only from level 3 on.
 func (h *Host) CheckLevel() error {
 	return h.Machine.RequireLevel(machine.Level3, "the replacement of the keys")
 }

@@ -218,9 +218,9 @@ func (c *cluster) isRejoining(voter *Member) bool {
 // isCandidate reports whether the learner can become a voter when it has caught up.
 func (v *View) isCandidate(learner *Member) bool { return v.inContact(learner) && mayVote(learner) }
 
-// canStay reports whether a voter that is being replaced can be demoted to a learner instead of being removed. It cannot if the feature
-// level does not allow demotions, if the voter has never started, or if a learner already has the voter's address.
+// canStay reports whether a replaced voter can stay in the cluster as a learner.
 func (c *cluster) canStay(voter *Member) bool {
+	// A voter without a name has never started.
 	return c.CanDemote && voter.Name != "" && !slices.ContainsFunc(c.learners, func(m *Member) bool { return shareAddr(m, voter) })
 }
 
@@ -255,8 +255,7 @@ func (c *cluster) restoreVote(d *Decision) (action *Action) {
 	return action
 }
 
-// reduceVoters demotes voters if there are more than TargetVoters. It demotes at most two per step, so that the remaining voters are
-// usually a majority of the old configuration too.
+// reduceVoters demotes voters if there are more than TargetVoters.
 func (c *cluster) reduceVoters(d *Decision) *Action {
 	n := len(c.voters)
 	if n <= c.TargetVoters {
@@ -267,6 +266,7 @@ func (c *cluster) reduceVoters(d *Decision) *Action {
 	}
 	action, remaining := &Action{}, c.voters
 	var demoted []*Member
+	// Demote at most two voters at a time. The remaining ones are then usually still a majority of the old configuration.
 	for range 1 + n%2 {
 		m := c.leastUseful(remaining, func(*Member) bool { return true })
 		if m == nil {
@@ -369,11 +369,7 @@ func (c *cluster) demotedAdvice() string {
 	return ""
 }
 
-// removeDeadLearner returns an action that removes a dead learner, or nil. The learner must have been silent for c.RemoveAfter, or a
-// running member must have taken its name. Learners that never started are kept.
-//
-// Silence alone never removes a learner that an operator has demoted. After a removal, that learner could rejoin as a new member and
-// become a voter again.
+// removeDeadLearner returns an action that removes a dead learner, or nil.
 func (c *cluster) removeDeadLearner(d *Decision) *Action {
 	var dead []*Member
 	for _, m := range c.learners {
@@ -385,6 +381,7 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 		case slices.ContainsFunc(c.Members, func(o Member) bool { return o.Name == m.Name && c.inContact(&o) }):
 			dead = append(dead, m)
 		case m.Demoted:
+			// Removing this learner could undo the operator's demotion: it could rejoin as a new member and become a voter again.
 			d.explain("%s; it remains a member, because an operator has demoted it", formatSilence([]*Member{m}))
 		case max(m.SilentFor, m.AbsentFor) >= c.RemoveAfter:
 			dead = append(dead, m)

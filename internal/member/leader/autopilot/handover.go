@@ -29,8 +29,8 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// The voter m must keep running while a suitable learner could take over its vote. If the quorum is at risk, even a learner that
-	// seems too slow is worth waiting for, because the first measurements may overestimate its latency.
+	// Keep the voter running while a suitable learner could replace it. If the quorum is at risk, wait even for a slow learner: early
+	// latency measurements can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
@@ -59,11 +59,9 @@ func (c *cluster) heirs(voter *Member) []*Member {
 
 // mayPromoteBeforeLeave reports whether to promote a learner now, to replace a voter that is leaving. This is needed only below feature
 // level 3, where voters cannot be demoted.
-//
-// A replacement goes from 3 voters to 4, for example, and back to 3 when the old voter removes itself. So an even number of voters
-// means that a learner was already promoted.
 func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
 	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
+	// An even number of voters means that the replacement was already promoted: 3 voters become 4 until the old one leaves.
 	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1
 }
 
@@ -92,14 +90,12 @@ func (c *cluster) losesMajority() bool {
 	return staying < quorum(len(c.voters))
 }
 
-// suits reports whether the learner "heir" is a good replacement for the given voter. If the voter leaves permanently, any learner is.
-//
-// A stopping voter usually returns soon, so the rules are stricter. The learner's latency must not be much above that of the voters.
-// The swap must not worsen the spread of voters over zones, unless it saves the quorum.
+// suits reports whether a learner (heir) is a good replacement for the voter.
 func (c *cluster) suits(heir, voter *Member) bool {
 	if voter.Departure == replica.Leaving {
 		return true
 	}
+	// A voter that merely stops usually returns soon. So be stricter about the latency and the zone of its replacement.
 	isNear := slices.ContainsFunc(c.voters, func(m *Member) bool { return heir.RoundTrip < m.RoundTrip+distanceStep })
 	if !isNear {
 		return false
@@ -110,14 +106,12 @@ func (c *cluster) suits(heir, voter *Member) bool {
 }
 
 // handOver plans to promote a learner in place of a voter that wants to stop or leave.
-//
-// If several voters want this, healthy followers are replaced first, then a healthy leader, then unhealthy voters. With this order, the
-// leadership moves only once.
 func (c *cluster) handOver(*Decision) *Action {
 	heirOf := func(voter *Member) *Member {
 		ready := slices.DeleteFunc(c.heirs(voter), func(m *Member) bool { return !m.CaughtUp || !c.suits(m, voter) })
 		return c.mostUseful(ready, without(c.voters, voter))
 	}
+	// Replace healthy followers before the leader, so that the leadership moves only once. Unhealthy voters come last.
 	voter := lowest(c.voters, func(m *Member) []int {
 		return []int{
 			oneIf(heirOf(m) == nil), // voters with an heir first
