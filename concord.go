@@ -25,9 +25,11 @@ const Version = member.Version
 // and joins the cluster with a new member ID.
 var ErrRemoved = member.ErrRemoved
 
-// ErrRemovedWhileAbsent is an [ErrRemoved] for a removal that no operator has requested: the autopilot has removed this member
-// after a long time without contact. To rejoin, call [Node.Close], and then call [Open] with the same arguments as before.
-// Open moves the old data aside, and joins the cluster with a new member ID.
+// ErrRemovedWhileAbsent means that the cluster has removed this member automatically, because it was unreachable for too long. The
+// error also matches [ErrRemoved].
+//
+// To rejoin, call [Node.Close], and then [Open] with the same arguments as before. Open moves the old data aside, and joins the cluster
+// with a new member ID.
 var ErrRemovedWhileAbsent = member.ErrRemovedWhileAbsent
 
 // ErrLostEntries is the error with which a member stops if its Raft log lacks entries that it has acknowledged, for example
@@ -105,10 +107,12 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	return node, nil
 }
 
-// Ready waits until the member can serve linearizable reads: the cluster has a leader, and the member has
-// applied all entries that were committed before the call. It returns [kv.ErrQuarantined] if the member
-// does not serve requests because its data differs from the data of the other members, and [kv.ErrCorrupt]
-// while no majority of the voters has the same data.
+// Ready waits until the member can serve linearizable reads: the cluster has a leader, and the member has applied all entries that were
+// committed before the call.
+//
+// Ready fails if the data of the members has diverged:
+//   - [kv.ErrQuarantined] means that this member differs from the others, and has stopped serving requests.
+//   - [kv.ErrCorrupt] means that no majority of the voters has the same data.
 func (n *Node) Ready(ctx context.Context) error { return n.member.ReadyForReads(ctx) }
 
 // Done returns a channel that is closed when the member has ended: after Close, or

@@ -49,8 +49,7 @@ func (c *Client) add(e *endpoint) {
 	c.all.Store(&all)
 }
 
-// configure creates an endpoint for each of the addresses that has none yet. It marks a configured endpoint as obsolete if its address
-// is not in the list. The caller holds listMu.
+// configure updates the client's configured endpoints to match the given addresses. The caller holds listMu.
 func (c *Client) configure(addresses []string) error {
 	for _, address := range addresses {
 		if slices.ContainsFunc(c.endpoints(), func(e *endpoint) bool { return e.address == address && !e.obsolete.Load() }) {

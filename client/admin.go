@@ -35,8 +35,10 @@ func (c *Client) ClusterPromote(ctx context.Context, member string) (kv.Member, 
 	return changedMember(send(ctx, c, &wire.PromoteMember, wire.MemberRef{Member: member}))
 }
 
-// ClusterDemote makes the member with a name or hexadecimal ID a learner, and returns it. The autopilot does not
-// promote it; [Client.ClusterPromote] does. The cluster needs feature level 3.
+// ClusterDemote turns a voter into a learner, and returns it. Pass the member's name or hexadecimal ID. The learner is not promoted
+// automatically; use [Client.ClusterPromote].
+//
+// The cluster must have enabled feature level 3.
 func (c *Client) ClusterDemote(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.DemoteMember, wire.MemberRef{Member: member}))
 }
@@ -48,8 +50,8 @@ func (c *Client) ClusterRemove(ctx context.Context, member string) (kv.Member, e
 	return changedMember(send(ctx, c, &wire.RemoveMember, wire.MemberRef{Member: member}))
 }
 
-// ClusterMoveLeader transfers the leadership to the voter with a name or hexadecimal ID, and returns the new
-// leader. If member is empty, the leader chooses. Unlike [Client.MoveLeader], it works at every endpoint.
+// ClusterMoveLeader transfers the leadership to a voter, and returns the new leader. Pass the voter's name or hexadecimal ID, or "" to
+// let the leader choose. Unlike [Client.MoveLeader], it works at every endpoint.
 func (c *Client) ClusterMoveLeader(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.MoveLeader, wire.MemberRef{Member: member}))
 }
@@ -75,10 +77,10 @@ type AutopilotChange struct {
 	Enabled   *bool
 	Voters    *int
 	DeadAfter *time.Duration
-	// The following fields can be set only if the cluster has feature level 3 or higher. A LeaderZone that points to "" removes the
-	// preferred zone of the leader.
+	// RemoveAfter needs a cluster with feature level 3 or higher.
 	RemoveAfter *time.Duration
-	LeaderZone  *string
+	// LeaderZone is the zone in which the leader should run; "" removes the preference. It needs feature level 3 or higher.
+	LeaderZone *string
 }
 
 // ChangeAutopilot changes settings of the autopilot, and returns its new status.

@@ -25,8 +25,8 @@ const (
 	retryOnConcord
 	// alwaysRetry is for idempotent writes.
 	alwaysRetry
-	// harmless is the retry policy for idempotent writes that may safely take effect late. It retries like alwaysRetry. But if all
-	// attempts fail, the caller gets just the last error, with no warning that an earlier attempt may have succeeded.
+	// harmless is the retry policy for writes that do no damage if they run twice or late, such as lease renewals. Unlike with
+	// alwaysRetry, the final error does not warn that the write may have succeeded.
 	harmless
 	// readOnly is the retry policy for reads, which are always retried. A read changes nothing, so its error message omits the note on
 	// whether the request has taken effect.
@@ -253,8 +253,8 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	if again != retryOnConcord {
 		return again != neverRetry
 	}
-	// Retrying a write is safe only with Concord, because etcd ignores request IDs. If an outage has interrupted the client's first
-	// call, the server type is still unknown. In that case, keep asking until a server responds.
+	// Retrying a write is safe only with Concord, because etcd ignores request IDs. So keep asking until the type of the server is
+	// known.
 	pause := c.newBackoff()
 	for {
 		kind, err := c.findServerKind(ctx)
@@ -282,9 +282,8 @@ func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	return unavailable(fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown), kv.ErrUnavailable, unknown)
 }
 
-// finalError returns the error of a call that is not retried any more. The parameter last is the
-// error of the last attempt. The parameter unknown is the error of the latest attempt that the
-// server may have executed, or nil if there is no such attempt.
+// finalError chooses the error to report when the client gives up on a call. It takes two errors: that of the final attempt, and the
+// most recent one with an unknown outcome (or nil).
 func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 	switch {
 	case c.ctx.Err() != nil && unknown == nil:

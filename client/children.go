@@ -23,7 +23,7 @@ type childList struct {
 }
 
 // Children lists the direct children of a key prefix, like [kv.Children]. With a Concord server, it needs only one request. The result
-// may lack [kv.Child.KV] and the cluster time.
+// may lack [kv.Child.KV] and the timestamp in its header.
 func (c *Client) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
 	query := url.Values{
 		"prefix": {string(r.Prefix)}, "delimiter": {cmp.Or(r.Delimiter, "/")}, "start-after": {string(r.After)}, "keys-only": {"true"},

@@ -32,9 +32,10 @@ type Config struct {
 	// Profile is the path of a file with connection settings; [LoadProfile] sets it. After a failure, the client reloads the endpoints
 	// and the token from this file. If you override Endpoints or Token before calling [New], that setting is never reloaded.
 	Profile string
-	// LearnMembers makes the client also use the other members of a Concord cluster if the endpoints fail. The client reads the member
-	// list in the background. Before it uses an address, it checks with a request without credentials that the expected member
-	// responds there. It adds no addresses if it is connected through a proxy, a port mapping or a Unix socket.
+	// LearnMembers lets the client fail over to Concord members that are not listed in Endpoints. The client reads the member list in
+	// the background. It sends credentials to a new address only after the expected member has responded there.
+	//
+	// The setting has no effect if the client connects through a proxy, a port mapping or a Unix socket.
 	LearnMembers bool
 	// TLS is the configuration for all endpoints. If it is nil, only endpoints with the
 	// scheme https use TLS, with the default configuration.

@@ -132,10 +132,7 @@ func anonymousClusterID(ctx context.Context, conn grpc.ClientConnInterface) (id 
 	return kv.ClusterID(response.GetHeader().GetClusterId()), err == nil
 }
 
-// checkHTTP makes t verify the server's cluster ID after it opens an HTTP connection.
-//
-// The ID is read over a separate gRPC connection to the same address. If the server is replaced between the two connections, the check
-// sees the wrong server. That is harmless, because the replacement has also broken the HTTP connection.
+// checkHTTP makes the transport verify the server's cluster ID for each new HTTP connection.
 func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 	checked := func(dial dialFunc) dialFunc {
 		return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -145,6 +142,8 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout) // the transport removes the deadline of the request
 			defer cancel()
+			// The check uses a separate gRPC connection to the same address. This is safe: if another server has taken over the address
+			// meanwhile, conn is broken anyway.
 			if err := c.verify(ctx); err != nil {
 				_ = conn.Close() // it is unused
 				if status.Code(err) == codes.Unauthenticated {

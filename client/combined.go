@@ -73,8 +73,8 @@ type queuedBatch struct {
 
 // combinedCall is a call that waits for its result.
 type combinedCall struct {
-	// This channel signals the end of the call. The value true means that the result or a stream error has arrived; only then may the
-	// caller read kind, data and err. The value false means that the call's [timeoutContext] has expired.
+	// This channel receives true when the call has ended, or false when it has timed out. Read the result fields only after receiving
+	// true.
 	done  chan bool
 	timer *time.Timer
 	kind  extension.ItemKind // whether data is a response or an error status
@@ -335,11 +335,11 @@ func (s *combinedStream) closeIfUnused() {
 	}
 }
 
-// end closes the stream and fails all waiting calls. A call that was already sent fails with Unavailable, because its outcome is
-// unknown. The exception is the cause [kv.ErrClosed], which is passed on: it means that the server stopped without executing these
-// calls.
+// end closes the stream and fails all calls that are waiting for a response.
 func (s *combinedStream) end(cause error) {
 	s.close()
+	// Only [kv.ErrClosed] guarantees that the server has not executed the waiting calls. Any other error becomes Unavailable, which
+	// means "outcome unknown".
 	if !errors.Is(fromStatus(cause), kv.ErrClosed) {
 		cause = status.Error(codes.Unavailable, status.Convert(cause).Message())
 	}

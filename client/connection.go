@@ -52,12 +52,11 @@ type connection struct {
 	closed bool
 }
 
-// Invoke implements [grpc.ClientConnInterface]. If possible, it sends deletions and transactions on the [combinedStream], which packs
-// several calls into one message. Puts and reads use that stream too, but not through Invoke: they have their own encoders, and call
-// [connection.combine] directly.
+// Invoke implements [grpc.ClientConnInterface]. If possible, it batches the call with others on the shared [combinedStream].
 func (c *connection) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	kind := extension.CombinedKinds[method]
 	message := request.(proto.Message)
+	// Puts and reads are not listed here, because they call [connection.combine] directly, with their own encoders.
 	combinable := kind == extension.KindDeleteRange || kind == extension.KindTxn
 	if combinable && proto.Size(message) <= extension.MaxItemBytes {
 		encode := func(b []byte) []byte {
@@ -131,8 +130,8 @@ func (c *connection) currentStream() *combinedStream {
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// Fast path: while no stream for combining calls is open, most calls skip the mutex. Only two calls per streamPeriod need it. The
-	// first call starts the period's timer, and call number minCallsForStream opens the stream.
+	// Avoid the mutex if there is nothing to do. Call number 1 must start the timer, and call number minCallsForStream must open the
+	// stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}

@@ -41,8 +41,8 @@ type endpoint struct {
 	learned identity
 	verify  func(context.Context) error
 
-	// name is the host name in the address of the endpoint, or nil if the address has none. If there is a host name, the field ip is
-	// set once, by the first successful DNS lookup.
+	// These fields hold the endpoint's host name and the IP address from its first successful DNS lookup. Both are nil if the endpoint
+	// has no host name.
 	name *hostName
 	ip   atomic.Pointer[string]
 	// obsolete is true if the host name no longer resolves to this address, or if the profile no longer lists it. The client removes
@@ -52,8 +52,7 @@ type endpoint struct {
 	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
 	answeredCalls   atomic.Uint64
-	// The method watchStalls stores here what it saw at its previous check: wasWaiting is true if calls were in progress, and
-	// seenAnswers is the value of answeredCalls. No other method uses these fields.
+	// These fields hold the state of the endpoint at the previous check for stalled calls. Only [Client.watchStalls] uses them.
 	wasWaiting  bool
 	seenAnswers uint64
 
@@ -198,11 +197,12 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, c
 
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
-// notSent builds the error for a call that was not sent because the endpoint e has no connection. It also saves the result in
-// e.notSentReason. If a dial or TLS error is known, the result reports that cause instead of gRPC's vaguer err.
+// notSent returns the error for a call that could not be sent because the endpoint has no connection. It also saves that error in
+// e.notSentReason.
 func (e *endpoint) notSent(err error) error {
 	why := strings.TrimPrefix(err.Error(), connectionLost)
 	reason := classify(err)
+	// Prefer a known TLS or dial error, because gRPC's own error is vague.
 	if handshake := e.handshakeError.Load(); handshake != nil {
 		reason = cmp.Or(classifyHandshake(*handshake), reason)
 	}

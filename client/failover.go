@@ -13,9 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// round yields each endpoint once, starting with the current endpoint. All calls and streams use it for failover. If the caller
-// continues its loop, the yielded endpoint counts as failed: the client makes the next endpoint the current one, and looks for new
-// addresses.
+// round yields each endpoint once for failover, starting with the current one. Break out of the loop when an endpoint works. Continuing
+// tells the client that the endpoint has failed.
 func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	return func(yield func(*endpoint) bool) {
 		var tried []*endpoint
@@ -40,8 +39,8 @@ func (c *Client) leave(failed *endpoint) {
 	c.remove(func(e *endpoint) bool { return e == failed && e.obsolete.Load() })
 }
 
-// untried returns the first endpoint that is not in tried, starting at the current endpoint, or nil. Each call keeps its own list of
-// tried endpoints, because other calls also change the current endpoint, and a call would otherwise skip endpoints.
+// untried returns the next endpoint that a call has not tried yet, or nil. The search starts at the client's current endpoint, which
+// concurrent calls can change at any time.
 func (c *Client) untried(tried []*endpoint) *endpoint {
 	all := c.endpoints()
 	start := max(0, slices.Index(all, c.current.Load()))
@@ -53,8 +52,8 @@ func (c *Client) untried(tried []*endpoint) *endpoint {
 	return nil
 }
 
-// awaitAddress waits until the first DNS lookup for the host name of e has ended. If another endpoint already has an IP address, it waits
-// at most for the duration lookupGrace, so that the caller can try that endpoint instead.
+// awaitAddress waits for the first DNS lookup of the endpoint's host name. It gives up on a slow lookup if another endpoint already has
+// an IP address.
 func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
 	for e.unresolved() {
 		err := e.name.wait(ctx)
@@ -80,8 +79,7 @@ func (c *Client) patience(ctx context.Context) time.Duration {
 
 var errAbandoned = errors.New("another endpoint works")
 
-// attempt sends a request to the endpoint e, with failover if e hangs. If no response arrives in time, the client switches to a working
-// endpoint, if there is one. After a switch, the request to e is canceled if it is unsent or safe to repeat.
+// attempt sends a request to one endpoint. If that endpoint hangs, attempt switches the client to a working one.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
 	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // calls that share a stream are too frequent for a timer each
 		return callEndpoint(ctx, e, f)
@@ -118,12 +116,11 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 
 func (e *endpoint) isConnecting() bool { return e.conn.Load().GetState() == connectivity.Connecting }
 
-// betterThan looks for an endpoint that works while e does not. If e is still connecting, it returns the first other endpoint that has
-// a connection. If e has no quorum, it returns the first other endpoint that has a quorum. The result is nil if there is no such
-// endpoint, or if e is only slow.
+// betterThan returns a working endpoint to use instead of e. It returns nil if there is none, or if e itself turns out to work.
 func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Normally, look for an endpoint that can reach a quorum. If e is not even connected, any connected endpoint is better.
 	works := hasQuorum
 	if e.isConnecting() {
 		works = func(ctx context.Context, e *endpoint) bool {

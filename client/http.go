@@ -241,8 +241,8 @@ func responseTooLarge(address, method, path string) error {
 	return kv.WithNextStep(err, "request less data at a time")
 }
 
-// sinceVersion converts a [kv.NotFound] error to an error that says that the member is older than the given version of Concord. Use it
-// only for an HTTP route that never returns kv.NotFound itself, so that this error can only mean that the member lacks the route.
+// sinceVersion turns a [kv.NotFound] error into "this member is too old". Pass the Concord version that introduced the HTTP route. Do
+// not use it for routes that can return kv.NotFound themselves.
 func sinceVersion(err error, version string) error {
 	if err != nil && kv.CodeOf(err) == kv.NotFound {
 		return kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord before %s", version), "upgrade the members")

@@ -109,9 +109,8 @@ func (e *endpoint) postJWT(ctx context.Context, request wire.JWTLogin) (login wi
 	return login, sinceVersion(err, "0.4.0")
 }
 
-// renewLogin extends the lifetime of the login token after each third of its TTL, until the client is closed. The token remains the
-// same, so streams and request IDs stay valid. If all renewals fail, the token expires. The next call then logs in again, and returns
-// the error if that fails too.
+// renewLogin keeps the login token from expiring until the client is closed. The token itself does not change, so streams and request
+// IDs stay valid.
 func (c *Client) renewLogin() {
 	var ttl time.Duration
 	var due <-chan time.Time // nil until the first login
@@ -124,6 +123,7 @@ func (c *Client) renewLogin() {
 		case <-due:
 			for e := range c.responsiveFirst(c.ctx) {
 				ctx, cancel := context.WithTimeout(c.ctx, min(max(ttl/6, time.Second), 15*time.Second))
+				// A failed renewal is not reported. If the token expires, the client's next call logs in again.
 				err := c.session.exchange(ctx, e, c.session.current(), true)
 				cancel()
 				if kv.CodeOf(err) != kv.Unavailable {

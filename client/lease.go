@@ -64,15 +64,14 @@ func (c *Client) grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 	return res, nil
 }
 
-// lease converts the lease response m to a [kv.LeaseResult]. The parameters ttl and left are the
-// TTL and the remaining time in seconds, as etcd reports them. A response from Concord also
-// contains both values in milliseconds.
+// lease converts a lease response to a [kv.LeaseResult]. Pass the granted TTL and the remaining TTL in seconds.
 func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, left int64) kv.LeaseResult {
 	res := kv.LeaseResult{
 		Header: c.header(h),
 		TTL:    time.Duration(ttl) * time.Second,
 		Left:   time.Duration(left) * time.Second,
 	}
+	// Unlike etcd, Concord also reports the TTLs in milliseconds.
 	if x, _ := extension.Get[extension.Lease](m); x != nil {
 		res.TTL = time.Duration(x.GetTtlMs()) * time.Millisecond
 		res.Left = time.Duration(x.GetLeftMs()) * time.Millisecond
@@ -80,10 +79,10 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 	return res
 }
 
-// KeepAlive implements [kv.Leaser]. If an endpoint does not respond within twice [Config.Stall],
-// the client sends the request to the next endpoint. Otherwise the lease could expire while the
-// client waits for a member that has no connection to the cluster. If ctx has a deadline and there
-// are several endpoints, the first attempt takes at most a quarter of the remaining time.
+// KeepAlive implements [kv.Leaser]. It fails over quickly, so that the lease does not expire while one member hangs.
+//
+// Each attempt times out after twice [Config.Stall]. With several endpoints, the first attempt also gets at most a quarter of the time
+// until the deadline of ctx.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})

@@ -54,8 +54,7 @@ type memberFinder struct {
 	changed chan struct{} // cluster has changed
 	started atomic.Bool   // the first call of refresh has ended
 
-	// Only the goroutine of the method run uses the following fields. origin is a configured endpoint that is connected directly to a
-	// member of the cluster, without a proxy. It is nil if no such endpoint is known.
+	// origin is a configured endpoint that reaches a member without a proxy, or nil. Only [memberFinder.run] uses these three fields.
 	origin         *endpoint
 	originIdentity identity
 	originIsLocal  bool
@@ -241,14 +240,14 @@ func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) b
 	return false
 }
 
-// configs returns the client configurations to try for a newly discovered member. The first is the normal one. With TLS, a second one
-// expects the host name of a known endpoint (f.origin) in the member's certificate. This is needed if the members share one certificate
-// that lacks their IP addresses.
+// configs returns the client configurations to try, in order, when connecting to a newly discovered member.
 func (f *memberFinder) configs(scheme string) []*Config {
 	own := &f.client.cfg
 	if scheme != "https" {
 		return []*Config{own}
 	}
+	// The members may share one certificate that lacks their IP addresses. So also try to verify it against the host name of a
+	// configured endpoint.
 	origin := f.origin.target
 	shared := *own
 	shared.LoadTLS = func() *tls.Config { return tlsFor(origin, own.tls()) }

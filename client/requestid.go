@@ -11,10 +11,10 @@ import (
 // rejects the retry of a request whose result it no longer has.
 const resultWindow = 64
 
-// requestIDs generates request IDs. Each consists of a client ID and a sequence number.
+// requestIDs generates the IDs by which the store recognizes retried requests. Each consists of a client ID and a sequence number.
 //
-// The store detects retries only for the last resultWindow sequence numbers of a client ID. An unfinished request must stay within this
-// range. If necessary, new requests therefore switch to another client ID.
+// The store remembers only resultWindow requests per client ID. If a new request would push out an unfinished one, it gets another
+// client ID.
 type requestIDs struct {
 	random func() [16]byte
 
@@ -47,8 +47,8 @@ func (s *requestIDs) next() (id kv.RequestID, done func()) {
 	return s.nextOf(l)
 }
 
-// nextOf allocates the next request ID for the client ID l.client. Call the returned function when the request has ended. The caller of
-// nextOf holds s.mu, and has checked that l.next-l.base < resultWindow.
+// nextOf allocates a request ID, and returns a function to call when the request has ended. The caller holds s.mu, and must ensure that
+// a sequence number is free (l.next-l.base < resultWindow).
 func (s *requestIDs) nextOf(l *clientIDs) (kv.RequestID, func()) {
 	seq := l.next
 	l.next++

@@ -53,8 +53,8 @@ func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 	return serverKind(c.server.Load()), err
 }
 
-// requireConcord returns an error unless the server is Concord. Call it before requests with additional
-// fields, which etcd would silently ignore. The parameter what names the request in the error.
+// requireConcord returns an error unless the server is Concord. Call it before sending extension fields, which etcd would silently
+// ignore. The string names the request in the error message.
 func (c *Client) requireConcord(ctx context.Context, what string) error {
 	var err error
 	kind := serverKind(c.server.Load())

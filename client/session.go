@@ -183,9 +183,8 @@ func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool
 // the new token, so without this limit a call might never end.
 const maxLogins = 5
 
-// retryAfterLogin handles err, the error of a call. If a new token can fix the error, it logs in again or reloads the token. The parameter
-// old is the gRPC metadata that the failed call has sent. retryAfterLogin returns true if the call must be repeated. Otherwise it returns
-// the error for the caller.
+// retryAfterLogin gets a new token if that can fix a failed call. Pass the gRPC metadata and the error of that call. It returns either
+// true, which means retry, or the error to report.
 func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[string]string, err error) (again bool, failed error) {
 	if s == nil {
 		return false, err
@@ -213,8 +212,8 @@ func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[str
 	return false, err
 }
 
-// authEnabledSinceLogin reports whether authentication was enabled after the client's last login. It is true if the client has sent no
-// token, and err says that the server now requires one. The parameter "old" is the gRPC metadata from the last login.
+// authEnabledSinceLogin reports whether a call has failed because authentication was turned on after the client's last login. Pass the
+// call's error and the gRPC metadata that it has sent.
 func authEnabledSinceLogin(err error, old *map[string]string) bool {
 	sentNoToken := old == nil || len(*old) == 0 // old is nil if a watch has made the first login
 	return sentNoToken && errors.Is(err, kv.ErrUserEmpty)

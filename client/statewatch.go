@@ -13,10 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// stateWatch implements a watch that first yields the existing keys; see [FilteredWatch.Initial]. It keeps values in memory only if
-// [kv.WatchRequest.PrevKV] is set.
-//
-// [keymirror.Run] drives the watch. It uses stateWatch both as the source of the keys and as the receiver of their changes.
+// stateWatch is a watch that first yields the existing keys, and then their changes; see [FilteredWatch.Initial]. [keymirror.Run] calls
+// its methods to read the keys and to report changes.
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
@@ -30,9 +28,9 @@ type stateWatch struct {
 	previous map[string]*kv.KeyValue
 }
 
-// keyVersion identifies the content of a key by its modification revision and the hash of its value. With [FilteredWatch.Changed], revision
-// is always 0, so that a put of the same value does not count as a change.
+// keyVersion is a fingerprint of a key, used to detect whether the key has changed.
 type keyVersion struct {
+	// revision is the key's ModRevision. It is 0 if the watch ignores puts that leave the value unchanged ([FilteredWatch.Changed]).
 	revision kv.Revision
 	value    [sha256.Size]byte
 }
@@ -130,12 +128,12 @@ func (s *stateWatch) record(ev *kv.Event) {
 	}
 }
 
-// Listed is called after all existing keys were read. It need not tell the application: the watch that follows begins with an empty
-// batch, which marks the end of the existing keys.
+// Listed is called after all existing keys were read, and does nothing. The application learns that the list is complete from the empty
+// batch with which every watch starts.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
-// findUnmatched corrects false delete events in b. When the watch rereads its keys, a key that no longer matches the filter looks
-// deleted. If such a key still exists, findUnmatched turns its event into a put.
+// findUnmatched turns the batch's delete events into puts for keys that still exist. These keys only looked deleted, because they have
+// stopped matching the watch's filter.
 func (s *stateWatch) findUnmatched(ctx context.Context, b kv.WatchBatch) error {
 	var keys [][]byte
 	var deletes []*kv.Event

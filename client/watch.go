@@ -154,10 +154,10 @@ func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 	return f.opened && errors.Is(err, kv.ErrRateLimited)
 }
 
-// resumable reports whether a failed watch can continue later or at another endpoint. Unlike [retry.Temporary], it returns true if the
-// member has stopped, because the watch can use another member. It returns false if a limit has rejected the watch; the caller handles
-// that case.
+// resumable reports whether a failed watch can continue later or at another endpoint. The caller must handle rate limits and other
+// server limits itself.
 func resumable(err error) bool {
+	// Unlike [retry.Temporary], include the error of a stopped member, because the watch can move to another member.
 	return errors.Is(err, io.EOF) || kv.CodeOf(err) == kv.Unavailable || kv.CodeOf(err) == kv.Canceled
 }
 

@@ -199,10 +199,10 @@ var (
 	errChanging  = errors.New("a membership change is in progress")
 )
 
-// WaitReady waits until the given members serve requests; without arguments it waits
-// for all running members. A member is ready when it has caught up with the leader, has
-// written its version to the member list and, after a loss of its data, is a voter again.
-// A member without a connection to a majority never becomes ready.
+// WaitReady waits until the given members serve requests. Without arguments, it waits for all running members. A member is ready when:
+//   - it can reach a majority, and has caught up with the leader;
+//   - its version appears in the member list;
+//   - it is a voter again, if it had lost its data.
 func (c *Cluster) WaitReady(members ...int) {
 	c.t.Helper()
 	if len(members) == 0 {

@@ -115,8 +115,7 @@ func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, de
 	})
 }
 
-// start creates a binding and calls run in a goroutine. It waits until run has set the first value of the binding or has returned. If the
-// binding has no value then, start returns the error.
+// start creates a binding, and runs the callback in a goroutine to keep it up to date. It waits for the binding's first value or error.
 func start[T any](ctx context.Context, from source, run func(context.Context, *Binding[T]) error) (*Binding[T], error) {
 	ctx, cancel := context.WithCancel(ctx)
 	b := &Binding[T]{source: from, cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
@@ -182,9 +181,13 @@ func (b *Binding[T]) Revision() kv.Revision {
 	return b.revision
 }
 
-// Err returns nil if the value that [Binding.Get] returns is up to date. Otherwise the error explains why it is not: the current values of
-// the keys are invalid or gone, the value is from a cache (see [CachedError]), the store is unavailable, or the binding has ended. The
-// binding notices the start and the end of an outage within about ten seconds; [Binding.Changes] does not report these two events.
+// Err returns nil if the value from [Binding.Get] is up to date. Otherwise it returns the reason:
+//   - The keys are gone, or have invalid values.
+//   - The value comes from a cache; see [CachedError].
+//   - The store is unavailable.
+//   - The binding has ended.
+//
+// Err notices the start and the end of an outage within about ten seconds. [Binding.Changes] does not report outages.
 func (b *Binding[T]) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

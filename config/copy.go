@@ -15,8 +15,8 @@ func clone[T any](value T) T {
 // earlier configurations, which share memory with v.
 func unshare(v reflect.Value) { copyContainers(v, map[any]reflect.Value{}) }
 
-// copyContainers replaces the maps and slices in v with clones. To also clone the targets of pointers, pass a non-nil map as the second
-// argument. It is used to remember visited pointers, which can form a cycle.
+// copyContainers replaces the maps and slices in v with clones. The map argument tracks the pointers that were already cloned, to
+// handle cycles. If it is nil, pointers are not followed.
 func copyContainers(v reflect.Value, copies map[any]reflect.Value) {
 	switch v.Kind() {
 	case reflect.Struct:

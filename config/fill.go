@@ -44,8 +44,8 @@ func (f *filler) below(path string) []string {
 	return f.names[from:to]
 }
 
-// value fills v from the key with the given name. If there is no such key, it fills a struct or map from the keys with the prefix
-// name+"/". It reports whether it found any key.
+// value loads the named configuration setting into v, and reports whether the store has that setting. For example, "db" is read from
+// the key "db", or else from keys such as "db/port".
 func (f *filler) value(v reflect.Value, name string) bool {
 	path := name + "/"
 	names := f.below(path)
@@ -81,8 +81,8 @@ func (f *filler) value(v reflect.Value, name string) bool {
 	return false
 }
 
-// fillPointer loads a configuration field of pointer type. The callback fills a copy of *p, so the old *p is never modified. If the
-// callback reports that it has found a value, p is set to point to the copy.
+// fillPointer loads a configuration field of pointer type, and reports whether the callback has found a value. It works on a copy, so
+// the pointer's old target is never modified.
 func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	target := copyTarget(p)
 	found := fill(target.Elem())

@@ -13,13 +13,13 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// decodeJSON decodes a JSON value for [Update]. It fails if decoding loses data inside a list, for example by rounding a number. Update
-// writes a changed list back as a whole, which would make the loss permanent. Objects are safe, because Update writes back only their
-// changed fields.
+// decodeJSON decodes a JSON value for [Update].
 func decodeJSON(key string, data []byte, target any) error {
 	v, data := reflect.ValueOf(target).Elem(), withoutMark(data)
 	err := json.Unmarshal(data, target)
 	if err == nil {
+		// Update writes a changed list back as a whole, so a number that was rounded in a list would be stored rounded. Objects need no
+		// check, because only their changed fields are written.
 		err = checkExact(v, onlyLists(data))
 	}
 	if err != nil {
@@ -106,13 +106,13 @@ func checkDecoded(v reflect.Value, exact any) error {
 	return nil
 }
 
-// checkFloat checks a JSON number that was decoded into a float. A large integer can lose digits in this conversion. That is allowed if
-// the Go field has a float type. It is an error if the field is an interface, because the application has not asked for a float.
+// checkFloat checks that a JSON number can be decoded into a float.
 func checkFloat(text string, bits int, inInterface bool) error {
 	n, err := parseFloat(text, bits)
 	if err != nil || !inInterface || strings.ContainsAny(text, ".eE") {
 		return err
 	}
+	// The target is an interface, so the application has not asked for a float. Do not silently round a large integer.
 	if text != strconv.FormatFloat(n, 'f', -1, bits) {
 		return errors.New("an integer has too many digits for the type any; use an integer type or json.Number")
 	}

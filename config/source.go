@@ -56,11 +56,10 @@ func (s source) goneError() error {
 	return kv.Errorf(kv.NotFound, "config: all settings of %q are gone: %w", s.prefix, kv.ErrKeyNotFound)
 }
 
-// guardMissing wraps the decode callback. The wrapper fails if all keys under the configuration's prefix have disappeared. Otherwise, a
-// deleted prefix or a new, empty cluster would reset a running application to its defaults.
-//
-// A configuration that is stored in a single key is not protected: deleting that key restores the defaults.
+// guardMissing makes the decode callback fail if all configuration keys have disappeared. This keeps a deleted prefix or an empty new
+// cluster from resetting a running application to its defaults.
 func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
+	// If the whole configuration is in one key, deleting that key does restore the defaults.
 	if from.single {
 		return decode
 	}

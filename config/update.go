@@ -112,14 +112,13 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 	return out
 }
 
-// storedName returns how a stored JSON object spells the name of a struct field, for example "port" for "Port". Like package json, it
-// ignores case. Of several matches, the last in sort order wins.
-//
-// The first map is the stored object. The second has the struct's field names as keys. A spelling that is the exact name of another
-// struct field does not match.
+// storedName returns how a stored JSON object spells the name of a struct field, for example "port" for "Port". The first map is the
+// stored object, and the second holds the struct's fields.
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter
+		// Ignore case, like package json, but skip the exact names of other struct fields. Of several matches, take the last in sort
+		// order.
 		if _, own := old[other]; other != name && !own && strings.EqualFold(other, name) && (!exists || other > found) {
 			found, exists = other, true
 		}

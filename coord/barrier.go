@@ -29,9 +29,9 @@ func (b *Barrier) Hold(ctx context.Context) error {
 // Release opens the barrier. All waiting processes continue.
 func (b *Barrier) Release(ctx context.Context) error {
 	key := []byte(b.key)
-	// Make the deletion conditional on the key's current version. Otherwise, a delayed duplicate of this request could undo a later
-	// [Barrier.Hold]. Retry if a concurrent Hold has changed the key, because waiting processes wake up only when it is deleted.
+	// Waiting processes wake up only when the barrier's key is deleted, so retry until the deletion succeeds.
 	for {
+		// Delete only the current version of the key, so that a delayed duplicate of this request cannot undo a later [Barrier.Hold].
 		res, err := retry.DeleteCurrent(ctx, b.store, key, []kv.Op{{Kind: kv.OpDelete, Key: key}})
 		if err != nil || res.Succeeded {
 			return err
@@ -143,8 +143,8 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 	return group, err
 }
 
-// tryComplete lets b.size waiting participants pass the barrier, if there are that many. It marks them with a common group ID. It
-// returns the group ID of the participant l, or "" if l must still wait.
+// tryComplete lets a group pass the barrier if enough participants are waiting. It returns the ID of the caller's group, or "" if the
+// caller must keep waiting.
 func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string, at kv.Revision, err error) {
 	for {
 		res, err := b.store.Range(ctx, b.participants())

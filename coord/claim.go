@@ -110,9 +110,10 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 	}
 }
 
-// unclaimed returns the jobs that no worker has claimed. The arguments are one page of job keys and one page of claim keys, both
-// starting at the same job. The result "next" is where the next page starts, or "" after the last page. Both results are keys without
-// the queue's prefix.
+// unclaimed returns the jobs in one page of the queue that no worker has taken. It also returns where the next page starts, or "" after
+// the last page. The results omit the queue's key prefix.
+//
+// Both range results must start at the same job.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
 	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed := map[string]bool{}
@@ -193,8 +194,8 @@ func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 
 func (j *Job) key() []byte { return []byte(j.queue.name + queuekey.Jobs + j.entry) }
 
-// claim tries to assign the job to this worker by creating a lock key, and reads the job. It is safe to retry. If another worker has
-// claimed or finished the job, no key is created. The key's create revision (j.lock.place.created) then stays 0.
+// claim tries to lock the job for this worker, and reads the job. It is safe to retry. If another worker was faster, there is no error,
+// but j.lock.place.created stays 0.
 func (j *Job) claim(ctx context.Context) error {
 	err := j.claimWith(ctx, j.encodeClaim())
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a full quota has room only for an empty claim

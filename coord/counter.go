@@ -16,9 +16,9 @@ type Counter struct {
 	store kv.KV
 	key   []byte
 
-	// mu serializes the calls of Add in this process, so that their transactions do not conflict. The field "last" caches the stored
-	// counter. While the cache is current, Add needs only one request.
-	mu   sync.Mutex
+	// mu serializes the calls of Add in this process, so that their transactions do not conflict.
+	mu sync.Mutex
+	// This field caches the stored counter, so that Add usually needs only one request.
 	last kv.KeyValue
 }
 

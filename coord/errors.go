@@ -20,8 +20,8 @@ var (
 
 const retryPause = 100 * time.Millisecond
 
-// backoff returns the policy for pauses between retries. A client can lose its lock while the cluster has no leader. The pauses are
-// short, so that the client notices this soon after the cluster recovers.
+// backoff returns the policy for pauses between retries. The pauses are short, so that after an outage a client soon learns whether it
+// still holds its lock.
 func backoff() retry.Backoff { return retry.Backoff{Max: 2 * retryPause} }
 
 // cleanupTimeout is the timeout for cleanup work, such as releasing a lock after the caller's context has ended.

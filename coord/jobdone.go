@@ -49,9 +49,8 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	return err
 }
 
-// checkEnded finds out who has deleted the job. It returns nil if this worker did but lost the response, and [ErrLost] otherwise.
-//
-// A worker deletes its job and its lock in one transaction. So a job that outlived this worker's lock was deleted by someone else.
+// checkEnded finds out who has deleted the job. It returns nil if it was this worker, whose response got lost. It returns [ErrLost] if
+// it was someone else.
 func (j *Job) checkEnded(ctx context.Context) error {
 	s := j.queue.store
 	claim := &j.lock.place
@@ -69,6 +68,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 	}
 	if released != 0 {
 		res, err := s.Range(ctx, kv.Range{Key: j.key(), Revision: released, KeysOnly: true})
+		// This worker would have deleted the job and its lock together. If the job still existed after the lock was gone, someone else
+		// has deleted it.
 		if len(res.KVs) > 0 {
 			return ErrLost
 		}

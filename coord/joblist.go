@@ -37,9 +37,11 @@ type JobInfo struct {
 	Reason string
 	// Failed is the time of the job's last failure. It is zero if the time is unknown, as after the crash of a worker.
 	Failed time.Time
-	// Since is the time at which a waiting job became available, by the clock of the process that queued it. For a running job, it is
-	// the time at which the worker received the job, by the worker's clock. It is zero for delayed jobs and dead letters, and if the
-	// time is unknown.
+	// Since is when the job entered its current state:
+	//   - For a waiting job, the time comes from the process that queued it.
+	//   - For a running job, it comes from the worker.
+	//
+	// It is zero in other states, and if the time is unknown.
 	Since time.Time
 	// Worker names the host and the process of a running job. It is empty if the worker uses the HTTP API or an older version of this
 	// package, or if the quota for the queue's keys was full when the worker claimed the job.
@@ -134,8 +136,8 @@ func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue,
 // job is waiting.
 func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
 	j := newJobInfo(entry, k, JobWaiting)
-	// Count how often a worker has taken the job without reporting a result. Taking the job increments the version of its key.
-	// Reporting a result replaces the key, so the version starts at 1 again.
+	// Count the attempts for which no worker has reported a result. Each attempt increments the version of the job's key, and each
+	// reported result resets it to 1.
 	withoutResult := k.Version - 1
 	claim, claimed := claims[entry]
 	switch {
@@ -162,8 +164,7 @@ func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.K
 	return j
 }
 
-// addFailures sets the fields Reason and Failed of each job from the job's last stored failure. If a job already has a different
-// Reason, that Reason is newer and is kept.
+// addFailures fills in why and when each job last failed.
 func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 	var keys [][]byte
 	var failed []*JobInfo
@@ -185,6 +186,7 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 			continue
 		}
 		j := failed[i]
+		// If the job already has a different failure reason, that reason is newer than the stored one.
 		hasLaterFailure := j.Reason != "" && j.Reason != string(k.Value)
 		if hasLaterFailure {
 			continue
@@ -197,8 +199,8 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 }
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
-	// A permanently failed job (dead letter) has two keys. The key with the failure reason sorts after the job's key. So hold each job
-	// back until the next job is found; by then, the reason has been read.
+	// A job's failure reason is in a separate key, which follows the job's key. Keep each job in this variable until its reason has
+	// been read.
 	var dead JobInfo
 	err := l.each(ctx, queuekey.Dead, func(entry string, k kv.KeyValue) bool {
 		if !queuekey.IsEntry(entry) {
@@ -218,8 +220,7 @@ func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) erro
 	return err
 }
 
-// each calls f for all keys of one kind in the queue, until f returns false. A kind is the part of the key that follows the queue's
-// name, such as [queuekey.Claims].
+// each calls f for the queue's keys under one sub-prefix, such as [queuekey.Claims], until f returns false.
 func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, k kv.KeyValue) bool) error {
 	prefix := len(l.queue.name + kind)
 	for page, err := range l.pages(ctx, kind) {

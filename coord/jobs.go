@@ -40,8 +40,10 @@ type Job struct {
 	// ID identifies the job. It does not change when the job is delivered again.
 	ID   string
 	Data []byte
-	// Attempt counts the deliveries of the job, including this one. If [RetryDelay] or [MaxAttempts] is set, a delivery that failed
-	// because [Queue.Work] was stopped does not count.
+	// Attempt counts how often a worker has received the job, including this time.
+	//
+	// Stopping [Queue.Work] interrupts the running attempt. With the option [RetryDelay] or [MaxAttempts], the interrupted attempt is
+	// not counted.
 	Attempt int64
 
 	queue *Queue

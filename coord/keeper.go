@@ -64,8 +64,7 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 	k.wakeAt(l.nextRenewal)
 }
 
-// maxTried limits the search for an existing lease that a new lock can share: at most this many leases are examined. It also limits how
-// often [Acquire] retries because the chosen lease was revoked.
+// maxTried is the maximum number of leases that a new lock tries when it looks for one to share.
 const maxTried = 16
 
 // borrow returns an existing lease with this TTL that a new lock can share, or nil. It also reserves the new lock's key, which is
@@ -197,9 +196,7 @@ func (k *keeper) run() {
 	keepers.removeIdle(k)
 }
 
-// renewDue renews the leases whose renewal is due now or soon, so that several renewals happen
-// together. It stops renewing leases that are past their deadline, and revokes shared leases that
-// no lock uses. It reports whether any leases remain.
+// renewDue renews the leases that are due, and drops those that are expired or no longer needed. It reports whether any leases remain.
 func (k *keeper) renewDue() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -216,6 +213,7 @@ func (k *keeper) renewDue() bool {
 			delete(k.leases, l)
 			continue
 		}
+		// Allow a lease to be renewed a little early, so that several renewals happen together.
 		earliestRenewal := l.nextRenewal.Add(-l.ttl / 6)
 		due := !now.Before(earliestRenewal)
 		if due && k.dropIfIdle(l) {

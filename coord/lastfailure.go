@@ -12,8 +12,7 @@ import (
 // must expire. The remaining TTL is also used to compute when the job failed.
 const failureTTL = 7 * 24 * time.Hour
 
-// crashReason is the failure reason shown for a job whose worker has stored no result. The only trace of such an attempt is the
-// increased version of the job's key.
+// crashReason is the failure reason shown if a worker took a job but never reported a result.
 const crashReason = "a worker has crashed, or could not store the result"
 
 // failureKey returns the key that stores why the last attempt of a job has failed. It returns nil if the job has never been put back
@@ -25,9 +24,8 @@ func (q *Queue) failureKey(entry string) []byte {
 	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
 }
 
-// keepFailure returns a put that stores why the job has failed, or nil if there is nothing to store. Call it when the job moves to a
-// new key; next is the last part of that key. An empty reason means crashReason for an abandoned job, and otherwise the reason of the
-// previous failure.
+// keepFailure returns a put that saves why the job has failed, or nil. Call it whenever a job moves to a new key, and pass the last
+// part of that key.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)
@@ -36,10 +34,12 @@ func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 		return nil
 	case reason != "": // put already contains the new reason
 	case j.abandoned:
+		// A worker that has crashed could not report a reason.
 		put.Value = []byte(crashReason)
 	case earlier == nil:
 		return nil
 	default:
+		// There is no new failure, so carry over the reason of the previous one.
 		res, err := j.queue.store.Range(ctx, kv.Range{Key: earlier})
 		if err != nil || len(res.KVs) == 0 { // the job must move even without its earlier failure
 			return nil

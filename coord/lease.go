@@ -51,8 +51,8 @@ type Lease struct {
 	expires     time.Time
 	deadline    time.Time // when l.ctx is canceled
 	nextRenewal time.Time
-	// keys is the set of lock keys that use this lease. The map value is nil, except for a lock that was released but whose key is not
-	// deleted yet. The value is then the store from which the key must be deleted; see [Lease.free].
+	// keys contains the lock keys that use this lease. A non-nil map value means that the lock was released, and its key must still be
+	// deleted from that store; see [Lease.free].
 	keys map[string]kv.KV
 	// retired is true if this shared lease accepts no new locks; see [Lease.free].
 	retired bool
@@ -70,8 +70,8 @@ func NewLease(ctx context.Context, s kv.Leaser, ttl time.Duration) (*Lease, erro
 	return l, nil
 }
 
-// leaseFor returns a shared lease for a lock, and creates one if necessary. keyOf must return the lock's key for a lease ID, and
-// leaseFor reserves that key. Two locks with the same name never share a lease, because they would have the same key.
+// leaseFor finds or creates a shared lease for a lock. The callback must compute the lock's key from a lease ID. That key is reserved,
+// so that no other lock uses it.
 func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) (*Lease, error) {
 	ttl = cmp.Or(ttl, DefaultTTL)
 	if l := keepers.borrow(s, ttl, keyOf); l != nil {
@@ -84,10 +84,8 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start creates the lease in the store and starts renewing it.
-//
-// If the lease is for a lock, keyOf must compute the lock's key from the lease ID. That key is then reserved, so that no other lock
-// uses it; see [Lease.reserve]. For other leases, pass nil.
+// start creates the lease in the store and starts renewing it. The optional callback computes a lock's key from the new lease ID; see
+// [Lease.reserve].
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {
@@ -144,8 +142,8 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	}
 }
 
-// retireIfUsedOnce prepares a shared lease for revocation. If exactly one lock uses the lease, it bars new locks from using it, and
-// returns true. Revoking the lease then affects no other lock.
+// retireIfUsedOnce reports whether a shared lease is safe to revoke because only one lock uses it. If so, it keeps new locks from using
+// the lease.
 func (l *Lease) retireIfUsedOnce() bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
@@ -167,10 +165,10 @@ func (l *Lease) isUsed() bool {
 	return false
 }
 
-// grant creates a lease. It chooses the lease ID itself, so that a retry can find the lease after a lost response. The first return
-// value is the time at which the successful request was sent. The TTL in the store starts after this time.
+// grant creates a lease, and retries after temporary errors. The lease's TTL starts no earlier than the returned time.
 func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time, res kv.LeaseResult, err error) {
 	started := time.Now()
+	// Choose the lease ID here, so that a retry can find the lease if a response is lost.
 	id := randomLeaseID()
 	mayBeGranted := false // an earlier attempt has failed, but may have created the lease
 	for {

@@ -58,8 +58,8 @@ func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
 	return all, err
 }
 
-// listKeys returns the holders and waiters of the locks whose names start with prefix. It scans only the keys under keyPrefix, which is
-// prefix or prefix+"/".
+// listKeys returns the holders and waiters of the locks whose names start with the given prefix. keyPrefix selects the keys to scan:
+// pass the same prefix, optionally followed by "/".
 func listKeys(ctx context.Context, s kv.KV, keyPrefix, prefix string) ([]LockInfo, error) {
 	queues := map[string][]kv.KeyValue{}
 	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {

@@ -78,8 +78,7 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 			return l, nil
 		}
 		_ = l.Release(ctx) // if this fails, the lease expires
-		// The lock may have reused the lease of another lock, without knowing that this lease was already revoked. In that case, retry
-		// with another lease, unless the caller has supplied the lease.
+		// A shared lease may have been revoked just before this lock chose it. If so, retry with another lease.
 		revokedBeforeEntry := l.place.created == 0 && errors.Is(err, errRevoked)
 		mayChangeLease := o.lease == nil && tries < maxTried
 		if !revokedBeforeEntry || !mayChangeLease {
@@ -99,8 +98,9 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
 	case kv.CallerOf(ctx) != nil || !reflect.ValueOf(s).Comparable():
-		// Locks normally share a lease, but a lock needs its own in two cases. (1) ctx identifies a user, and users can have different
-		// permissions. (2) The store s is not comparable, so it cannot be a key in the map of shared leases.
+		// This lock cannot share a lease, for one of two reasons:
+		//   - It belongs to a specific user, whose permissions may differ from those of others.
+		//   - Its store is not comparable, and so cannot be a key in the map of shared leases.
 		l.ownsLease = true
 		l.lease, err = NewLease(ctx, s, o.ttl)
 	default:
@@ -253,9 +253,10 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 		return nil
 	}
 	err := l.deleteKey(ctx)
-	// The lock key may remain if the deletion has failed, or if a delayed put creates the key after the deletion. The key would not
-	// expire while other locks share its lease. So retry the deletion at each lease renewal.
+	// If the lock key may still exist, delete it again at each lease renewal. It would never expire while other locks keep its lease
+	// alive.
 	keyMayRemain := err != nil || l.createUnknown
+	// Even a successful deletion is not final if the put that creates the key may still be in flight (l.createUnknown).
 	if keyMayRemain {
 		l.lease.free(ctx, l.place.key, l.place.store)
 	} else {
@@ -292,8 +293,8 @@ func deleteIf(own kv.Compare) kv.Txn {
 
 // attachedTo returns a transaction condition that is true if the key is attached to the lease.
 //
-// The condition would also match a later lock with the same key and lease. So no other lock may reuse the key while a transaction with
-// this condition can still run; see [Lease.free].
+// Do not reuse the key for a new lock while the transaction may still be in flight: the condition would match the new lock too. See
+// [Lease.free].
 func attachedTo(key []byte, lease kv.LeaseID) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareLease, Number: int64(lease)}
 }

@@ -48,9 +48,10 @@ func (o *options) check(name string) error {
 // exclusively wait in the same queue, so that shared locks cannot delay them without end.
 func Shared() Option { return func(o *options) { o.slots = shared } }
 
-// Slots allows up to n clients to hold the lock at the same time. If clients use different values of n, a waiting client obeys the
-// smallest one. It considers its own n, and those of the holders and of the clients ahead of it. A holder never loses the lock because
-// of a later client.
+// Slots allows up to n clients to hold the lock at the same time.
+//
+// Clients may use different limits. A client obeys its own limit and those of all holders and waiters ahead of it. For example, a
+// client with Slots(5) waits behind a holder with Slots(1). A holder never loses the lock because of a later client.
 func Slots(n int) Option {
 	return func(o *options) {
 		o.slots = n

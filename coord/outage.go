@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries while the store is unavailable or the
-// client's lease is lost. If the first call fails for lack of space, that error is returned. If a retry does, the retries continue.
+// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries after an outage of the store or the
+// loss of the lease.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
 	keepsWaiting := o.keepWaiting && !o.try && o.lease == nil
@@ -26,6 +26,7 @@ func throughOutages[T any](ctx context.Context, o *options, name string, wait fu
 		o.log.WarnContext(ctx, "the cluster is unavailable; this client keeps waiting", "name", name, "err", err)
 	}
 	pause := backoff()
+	// A full store makes only the first attempt fail. Once the retries have begun, they also wait for free space.
 	for errors.Is(err, ErrLost) || retry.TemporaryOrFull(err) {
 		if errors.Is(err, ErrLost) {
 			o.log.WarnContext(ctx, "this client has lost its place in the queue; waiting again", "name", name)

@@ -26,8 +26,8 @@ type place struct {
 	created kv.Revision
 }
 
-// before returns a request for the keys of the clients that joined the lock's queue up to the given revision. The request reads the
-// newest keys first, and at most (p.limit + more) of them.
+// before builds a request for the keys that joined the lock's queue up to the given revision, newest first. Revision 0 means no upper
+// bound.
 func (p *place) before(last kv.Revision, more int) *kv.Range {
 	prefix := []byte(p.name + "/")
 	r := &kv.Range{
@@ -40,12 +40,8 @@ func (p *place) before(last kv.Revision, more int) *kv.Range {
 	return r
 }
 
-// enter adds this client to the wait queue of the lock, and returns the keys of the clients that it
-// must wait for. It is safe to call enter again after an error. If try is true and
-// the client would have to wait, enter returns [ErrHeld] and does not add the client.
-//
-// enter does not read the queue in a transaction, because a transaction that reads a long queue
-// would delay all other writes to the store.
+// enter adds this client to the lock's queue, and returns the keys that it must wait for. It is safe to retry. With try=true, it
+// returns [ErrHeld] instead of queuing for a busy lock.
 func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try bool) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	prefix := []byte(p.name + "/")
 	t := kv.Txn{
@@ -74,6 +70,7 @@ func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try b
 	if err := p.put(ctx, lease, value); err != nil {
 		return nil, 0, err
 	}
+	// Read the queue outside of a transaction. A transaction that reads a long queue would delay all other writes.
 	return p.read(ctx)
 }
 
@@ -83,14 +80,15 @@ func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revisio
 	return p.list(ctx, p.before(p.created, 1))
 }
 
-// list reads the lock's wait queue with the request r, and returns the keys of the clients that block this client. If this client has
-// joined the queue, list expects its key as the first result of r. If the key is not there, list returns errDeleted.
+// list reads the lock's wait queue, and returns the keys that this client must wait for. It returns errDeleted if the client's own key
+// is gone.
 func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	for {
 		res, err := p.store.Range(ctx, *r)
 		if err != nil {
 			return nil, 0, err
 		}
+		// This client is already in the queue, so the request r must return the client's own key first.
 		if p.created != 0 {
 			if len(res.KVs) == 0 || res.KVs[0].CreateRevision != p.created {
 				return nil, 0, errDeleted
@@ -143,11 +141,9 @@ func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) 
 	return keys, !res.More
 }
 
-// blocking returns the keys that keep this client from getting the lock, or nil if it holds the lock. The client must wait until one of
-// them is deleted.
+// blocking returns the keys that this client must wait for, or nil if it holds the lock. Check again when any of them is deleted.
 //
-// The argument lists the keys of the clients that are ahead in the lock's queue, newest first. The list may be cut off after p.limit
-// keys.
+// Pass the keys that are ahead in the lock's queue, newest first. The first p.limit keys are enough.
 func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	if len(keys) >= p.limit {
 		return keys[:p.limit]
@@ -157,8 +153,8 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The client that created keys[i] allows only n lock holders, and at least n clients are ahead of us in the queue. So we must
-		// wait. Return n of their keys to wait for. Include keys[i], because its deletion lifts this limit.
+		// The owner of keys[i] allows only n lock holders, and all n slots are taken. Wait for any of n keys to be deleted. One of them
+		// must be keys[i], because the limit goes away with it.
 		if i < n {
 			return keys[:n]
 		}
@@ -192,14 +188,14 @@ func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) erro
 	return waitEvent(ctx, p.store, kv.WatchRequest{Key: key, Start: at + 1, NoPut: true, RequireLeader: true})
 }
 
-// waitLoss waits until this client's lock key is deleted. Unlike waitDelete, it also reads the key after the watch has started. The
-// read is necessary because the cluster may have been restored or created again before the watch started. The key would then be gone
-// without a delete event.
+// waitLoss waits until this client's lock key is gone.
 func (p *place) waitLoss(ctx context.Context, at kv.Revision) error {
 	var checked bool
 	var lost error
 	w := kv.WatchRequest{Key: p.key, Start: at + 1, NoPut: true, RequireLeader: true}
 	err := waitBatch(retry.WithoutResume(ctx), p.store, w, func(b *kv.WatchBatch) bool {
+		// Read the key once after the watch has started. If the cluster was restored or recreated, the key can be gone without a delete
+		// event.
 		if !checked && len(b.Events) == 0 {
 			checked = true
 			_, lost = p.check(ctx)

@@ -87,8 +87,8 @@ func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, val
 	return err
 }
 
-// find looks up the key that p.Lease has in the queue of the named lock, as the holder or as a waiter. If there is no such key,
-// place.created is 0 in the result.
+// find looks up this client's place in the queue of the named lock. If the client neither holds nor awaits the lock, the result has the
+// create revision 0.
 func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	own := &place{store: p.Store, name: name, key: []byte(lockKey(name, p.Lease))}
 	decimal := fmt.Appendf(nil, "%s/%d", name, int64(p.Lease)) // as some clients of etcd write it
@@ -142,8 +142,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	}
 }
 
-// enter joins the wait queue of a lock by creating a key with the lease p.Lease. Unlike [place.enter], it sends at most one write, so
-// it needs only one request ID.
+// enter adds this client to the wait queue of a lock. Unlike [place.enter], it writes at most once, so one request ID is enough to
+// detect retries.
 func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	own.limit = limit(value)
 	if p.Wait == 0 {

@@ -9,10 +9,11 @@ import (
 
 // Claim takes a job from the named queue. It returns nil if none is available within p.Wait.
 //
-// The lease p.Lease can claim only one job per queue. Repeated calls return the same job, or [ErrLost] after that job was finished or
-// given back.
+// Use a new lease for each job of a queue. Another call with the same lease returns the same job, or [ErrLost] once that job was
+// finished or given back.
 //
-// The returned job does not notice if p.Lease expires: the context of its lock stays active, and the lock has no [Lock.Lease].
+// The caller must monitor p.Lease itself. The context of the job's lock does not end when the lease expires, and [Lock.Lease] returns
+// nil.
 func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, error) {
 	q := NewQueue(p.Store, name, opts...)
 	j, err := p.resume(ctx, q)
@@ -60,9 +61,9 @@ func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	return err
 }
 
-// workerKey returns the key that records which job this worker has claimed. The key ends with "lease-" plus the lease ID. Without
-// "lease-", it would be mistaken for a lock key, which ends with a bare lease ID.
+// workerKey returns the key that records which job this worker has claimed.
 func (p Proxy) workerKey(q *Queue) []byte {
+	// The text "lease-" distinguishes this key from lock keys, which end with a bare lease ID.
 	return []byte(q.name + queuekey.Workers + "lease-" + p.Lease.String())
 }
 
@@ -93,8 +94,8 @@ func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 	return j.unlessExhausted(ctx)
 }
 
-// claimed returns the job that the lease has claimed, or [ErrLost] if that claim has ended. It returns nil without an
-// error if the lease has not received a job yet.
+// claimed returns the job that this worker has taken with p.Lease, or nil if it has taken none yet. It returns [ErrLost] if the worker
+// no longer holds the job.
 func (p Proxy) claimed(ctx context.Context, q *Queue) (*Job, error) {
 	if err := q.opts.check(q.name); err != nil {
 		return nil, err

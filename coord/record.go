@@ -63,8 +63,8 @@ func (r record) encode(p *process) []byte {
 	return value
 }
 
-// claimRecord describes the worker that runs a job. It is stored as JSON in the key that claims the job. That key has an empty value if
-// the queue's quota was full, or if the worker runs an older version.
+// claimRecord describes the worker that runs a job. It is the JSON value of the job's lock key. Older workers leave that value empty,
+// and so do workers that hit a storage quota.
 type claimRecord struct {
 	Started time.Time `json:"started"`
 	Host    string    `json:"host,omitempty"`

@@ -86,8 +86,8 @@ func (j *Job) Fail(ctx context.Context, reason string) error {
 	return j.requeue(ctx, j.Attempt, 0, reason)
 }
 
-// fail handles a failed job: it puts the job back into the queue, or makes it a dead letter. The arguments are the job's error, and
-// whether the context of [Queue.Work] has ended. fail returns an error if the worker should pause before its next job.
+// fail puts a failed job back into the queue, or moves it to the dead letters. Pass true if [Queue.Work] is stopping. If fail returns
+// an error, the worker should pause before its next job.
 func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
 	hasRetryOptions := p.hasDelay || p.maxAttempts > 0
@@ -153,10 +153,8 @@ func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
 
-// beginMove cancels the job's contexts before the job is moved to another key. Canceling afterwards would be too late, because another
-// worker may already have received the job.
-//
-// This can cancel ctx too, so beginMove returns a new context for the move.
+// beginMove cancels this worker's work on the job. Call it before moving the job to another key, where another worker can take it at
+// once. Use the returned context for the move, because ctx may now be canceled.
 func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFunc) {
 	if j.workerKey == nil { // the worker of a Proxy has its contexts in another process
 		j.lock.cancel(ErrReleased)
@@ -170,13 +168,10 @@ func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFun
 // fullDelay is the minimum time before a failed job is delivered again if the store is out of space.
 const fullDelay = 5 * time.Second
 
-// endMove releases the job's lock after an attempt to move the job to another key. The second argument is the error of that attempt, or
-// nil.
-//
-// If the store was out of space, the job is still at its old place in the queue. endMove delays it, so that the jobs behind it can run
-// and free space.
+// endMove releases the job's lock after an attempt to move the job to another key. Pass the error of that attempt, or nil.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
 	if errors.Is(moved, kv.ErrNoSpace) {
+		// The store is full, so the job could not be moved. Delay it where it is, so that the jobs behind it can run and free space.
 		l := j.lock
 		t := kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{delayClaim(l.place.key, max(delay, fullDelay), reason)}}
 		res, err := j.queue.store.Txn(ctx, t)

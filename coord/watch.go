@@ -13,9 +13,8 @@ import (
 // its watch.
 const pollInterval = time.Second
 
-// waitEvent waits for the first event of a watch. A nil result does not prove that a key has changed, so the caller must read the keys
-// again. The result is also nil if the watched revision is compacted. If the watch exceeds a server limit, waitEvent sleeps for
-// pollInterval and returns nil.
+// waitEvent waits for the first event of a watch. It can also return nil without an event, so the caller must read the keys again. That
+// happens after a compaction, or if a server limit rejects the watch.
 func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
 	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
 }

@@ -17,14 +17,13 @@ import (
 
 func isRecord(key []byte) bool { return bytes.HasPrefix(key, []byte(applyrecord.Prefix)) }
 
-// resolveRecord prepares the metadata of 'concord apply' in k, so that an undo can write it back. It returns other keys unchanged.
-//
-// Inside the metadata, revision 0 stands for the key's own ModRevision. Writing the key again would change that meaning. So
-// resolveRecord replaces each 0 with k.ModRevision.
+// resolveRecord prepares an old metadata key of 'concord apply', so that an undo can write it back. It returns other keys unchanged.
 func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	if k == nil || !isRecord(k.Key) {
 		return k
 	}
+	// In the stored value, revision 0 is short for k.ModRevision, which will change when the key is written back. Decode replaces each
+	// 0 with the actual revision.
 	entries, err := applyrecord.Decode(k)
 	if err != nil || len(entries) == 0 {
 		return k
@@ -34,10 +33,9 @@ func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	return &resolved
 }
 
-// updateRecords restores the ownership of the keys that an undo has written at revision rev. 'concord apply' records which
-// configuration owns each key. Each key gets its former owner back.
+// updateRecords updates the lists of keys that 'concord apply' manages, after an undo has reverted some keys at revision rev.
 //
-// This update is separate from the undo's transaction, because many users lack the permission to write the ownership records.
+// Many users may not write these lists, so the update is not part of the undo's transaction.
 func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revision) error {
 	past := p.Request.To
 	if past == 0 {
@@ -93,8 +91,7 @@ func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[strin
 	return records, nil
 }
 
-// maxRecordReads limits how many key prefixes [Plan.permittedRecords] tries to read. After each "permission denied", that method tries
-// another prefix. Without the limit, a caller without permissions would cause many requests.
+// maxRecordReads limits the reads with which [Plan.permittedRecords] searches for key prefixes that the caller may access.
 const maxRecordReads = 32
 
 func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision) (map[string]*kv.KeyValue, error) {
@@ -111,9 +108,8 @@ func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision
 	}
 }
 
-// restoredEntries returns the list of keys that 'concord apply' manages, as it must be after an undo. record.Old is the earlier list,
-// and record.New is the current one. Keys that the undo has reverted get their earlier entries back, with updated revisions. Other keys
-// keep their current entries. See package applyrecord.
+// restoredEntries computes the list of keys that 'concord apply' manages after an undo. Reverted keys get their entries from the
+// earlier list (record.Old). All other keys keep those of the current list (record.New).
 func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries []applyrecord.Entry, changed bool) {
 	find := func(key []byte) *Change {
 		if i, ok := slices.BinarySearchFunc(written, key, func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }); ok {

@@ -76,8 +76,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// A schema can reject one batch for deleting a required key, even if the undo as a whole is valid. As a side effect,
-			// p.Violations exempts such deletions from validation (p.exempt). Call it, then retry the batch.
+			// The schema may have rejected a deletion that is valid once the whole undo is done. Let p.Violations add those deletions
+			// to p.exempt, then retry.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -115,8 +115,8 @@ func (c *Change) growth() (n int) {
 	return n
 }
 
-// mark returns a context that labels a transaction as an undo in the history; see [kv.Author]. An undo can need several transactions.
-// The parameter "first" is the revision of the undo's first transaction, or 0 if that transaction has not run yet.
+// mark returns a context that labels a transaction as part of an undo in the history. Pass 0 for the undo's first transaction, and that
+// transaction's revision for all later ones.
 func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {
@@ -125,8 +125,8 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// Set author.Reverts only if the undo covers a single change. One large change can span several revisions. So check that
-	// Author.Continues links every later revision to the oldest one, p.Records[n-1].
+	// If all reverted transactions belong to one change, such as an import, record that this undo reverts that change. p.Records is
+	// sorted newest first.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision

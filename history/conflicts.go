@@ -20,8 +20,8 @@ type keyEvent struct {
 
 // keyUndo contains the history of one key for an undo: the changes to revert, and the other changes since then.
 type keyUndo struct {
-	// selected contains the changes to revert. others contains the changes that are not selected and that follow the oldest
-	// selected change. Both lists are sorted newest first.
+	// These are the key's changes, newest first, back to the oldest one that the undo reverts. They are split into those to revert and
+	// all the rest.
 	selected, others []keyEvent
 	current          *kv.KeyValue
 }
@@ -49,8 +49,8 @@ type keyState struct {
 	origin *keyEvent
 }
 
-// conflict returns why the key cannot be reverted safely, or "". [Changed] means that the undo would overwrite an unrelated write.
-// [Unverified] means that such a write may be hidden in a gap of the history.
+// conflict checks whether reverting the key would overwrite an unrelated write. It returns [Changed] if so, "" if not, and [Unverified]
+// if the history is too incomplete to tell.
 func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	events := append(slices.Concat(k.selected, k.others), keyEvent{KeyChange: kv.KeyChange{Prev: k.current}, revision: base + 1})
 	slices.SortStableFunc(events, func(a, b keyEvent) int { return cmp.Compare(a.revision, b.revision) })
@@ -73,14 +73,14 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	return ""
 }
 
-// hidesKeys reports whether the history lacks records of ordinary keys ([kv.SeriesMain]) in the revisions [from, to]. If so, a key
-// without a lease or TTL may have been created and deleted there without a trace.
+// hidesKeys reports whether a key could have been created and deleted in the revisions [from, to] without a trace in the history. It
+// considers only ordinary keys, which have no lease or TTL.
 func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
 }
 
-// originOf returns the change that originally wrote the value that e writes. Usually this is e itself. It is an earlier change if e
-// restores an old value, or repeats the previous write. The slice contains the key's states before e, oldest first.
+// originOf traces the value of a write back to the change that introduced it. For an undo or a repeated write, that is an earlier
+// change; for others, it is e itself. Pass the key's earlier states, oldest first.
 func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
@@ -97,15 +97,14 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	return e
 }
 
-// repeats compares the authors of two writes of the same value, and reports whether the later write merely repeats the first. Both
-// authors must be the same identified client. The later author must give the same message as the first, or none.
+// repeats reports whether a second write of the same value looks like a retry of the first, judging by who made the two writes and
+// their messages.
 func repeats(later, first *kv.Author) bool {
 	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
 		(later.Message == "" || later.Message == first.Message)
 }
 
-// indexedKeys is the largest number of keys for which readOthers sends one query per key. Such a query uses the index of the
-// journal. For more keys, readOthers sends one query for their whole range.
+// Up to indexedKeys keys are looked up one by one in the index of the history. For more keys, readOthers sends a single range query.
 const indexedKeys = 16
 
 // readOthers searches the history for the other changes of the given keys: the changes that this undo does not revert. The keys must be

@@ -164,10 +164,9 @@ func (c *cursor) key() []byte {
 	return nil
 }
 
-// take returns the state of the given key, and moves the cursor past that key. If the key does not exist, both results are zero. If its
-// state is unknown, k is nil and the second result gives the reason.
+// take returns the given key's state, or the reason why that state is unknown. Both results are zero if the key does not exist.
 //
-// The caller must not skip keys: the argument must be <= [cursor.key].
+// The cursor moves past the key. Do not skip keys: the argument must be <= [cursor.key].
 func (c *cursor) take(key []byte) (k *kv.KeyValue, unknown kv.Omission) {
 	switch {
 	case len(c.kvs) > 0 && bytes.Equal(c.kvs[0].Key, key):

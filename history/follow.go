@@ -78,11 +78,13 @@ type Follower struct {
 // can exceed this limit.
 const followItems = 20_000
 
-// NewFollower returns a Follower for the history records that match q, after the given position. It ignores q.Limit and all revision
-// fields of q.
+// NewFollower returns a Follower that reads the history records that match q, starting after the given position. It ignores q.Limit and
+// all revision fields of q.
 //
-// If the history has since restarted, as after a disaster recovery, the Follower reports a gap and reads from the new start. If h is a
-// network client, and records have expired on one member, the Follower tries the other endpoints.
+// A history can start over, for example after a disaster recovery. The Follower then reports the missing revisions, and reads from the
+// new start.
+//
+// If h is a network client, the Follower asks other members for records that have expired on the current member.
 func NewFollower(h kv.History, q kv.HistoryQuery, after Position) *Follower {
 	q.Revisions, q.Limit, q.Continue, q.Level = nil, kv.MaxHistoryLimit, "", kv.Strong
 	return &Follower{journal: h, query: q, at: after, span: 1000}
@@ -108,8 +110,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	}
 	for _, g := range slices.Backward(gaps) {
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
-			// Skip this history gap if it was already reported, or lies before the current position. Also skip a gap in all kinds of
-			// records (g.Series == 0), which resume() reports.
+			// The caller already knows of these missing revisions, or has read past them. Gaps with g.Series == 0 are reported by
+			// resume().
 			continue
 		}
 		if g.Reason == kv.GapMissing && g.Holder != "" {
@@ -126,11 +128,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	return b, nil
 }
 
-// resume decides where a [Follower] continues to read the history, given its saved position p. It returns the new position in a Batch
-// without records.
-//
-// Normally, reading continues at p. After a restore or recovery, the cluster may have reused revision numbers. Reading then continues
-// earlier, and the Batch reports a gap.
+// resume returns the position at which a [Follower] continues to read the history, in a Batch without records. Normally, this is the
+// saved position p.
 func resume(p Position, status *kv.HistoryStatus) Batch {
 	b := Batch{Position: p}
 	started := max(status.Started.UnixMilli(), 0)
@@ -146,6 +145,8 @@ func resume(p Position, status *kv.HistoryStatus) Batch {
 	if !known || p == (Position{}) && status.Start > 1 {
 		b.Gaps = []kv.HistoryGap{{From: min(2, status.Start), To: status.Start, Until: status.Started, Reason: kv.GapDisabled}}
 	}
+	// After a restore or recovery, the cluster may reuse the numbers of lost revisions. Report the loss, and go back to read those
+	// revisions again.
 	for _, g := range slices.Backward(status.Gaps) {
 		if g.Reason == kv.GapLost && g.Until.UnixMilli() > p.epoch {
 			b.Gaps = append(b.Gaps, g)
@@ -203,12 +204,12 @@ func (f *Follower) read(
 	return q.MaxRevision, p.records, p.gaps, err
 }
 
-// part collects the pages of one history query. To limit the memory use, part.items tracks their size: each history record counts as
-// one, and so does each key change in a record.
+// part collects the results of one history query.
 type part struct {
 	records []kv.HistoryRecord
 	gaps    []kv.HistoryGap
-	items   int
+	// items counts the records plus the key changes in them, to limit the memory use.
+	items int
 }
 
 var errLargeBatch = errors.New("the batch must be split")
@@ -239,9 +240,8 @@ type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }
 
-// fill fills the gaps in p where the queried member has already deleted old history records. It fetches each class of records
-// ([kv.Series]) from the member that has kept the most. If that member is unreachable, the gap remains, and [kv.HistoryGap.Holder]
-// names the member.
+// fill completes p with history records that have expired on the queried member, but that another member still has. If that member is
+// unreachable, the records remain listed as missing in p.gaps.
 func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
 	others, ok := f.journal.(journals)
 	hasHolder := func(g kv.HistoryGap) bool { return g.Holder != "" }

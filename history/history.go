@@ -92,8 +92,8 @@ func equal(a, b *kv.KeyValue) bool {
 
 func isTemporary(k *kv.KeyValue) bool { return k != nil && (k.Lease != 0 || k.Expires != 0) }
 
-// isHidden reports whether a key must be omitted from a result. Keys with [kv.ReservedPrefix] are omitted, unless "first", the start of
-// the requested range, has that prefix too.
+// isHidden reports whether a range read must omit the key. Keys under [kv.ReservedPrefix] are visible only if the range starts under
+// that prefix.
 func isHidden(key, first []byte) bool {
 	return bytes.HasPrefix(key, []byte(kv.ReservedPrefix)) && !bytes.HasPrefix(first, []byte(kv.ReservedPrefix))
 }

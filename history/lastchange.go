@@ -14,8 +14,8 @@ import (
 // LastChangeError reports that a request to undo the caller's last change has failed, because it is not certain which change the caller
 // means. The caller must specify the revisions instead.
 type LastChangeError struct {
-	// Revisions identifies the change that the error message mentions, in ascending order. It is empty if that change cannot be undone.
-	// Its length can exceed [MaxRevisions].
+	// Revisions lists, in ascending order, the revisions of the change that the error is about. There can be more than [MaxRevisions].
+	// The list is empty if the change cannot be undone.
 	Revisions []kv.Revision
 	// Err has the message and the code.
 	Err error
@@ -135,8 +135,8 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 	return c.revisions, c.checkIntended()
 }
 
-// checkStillUndone returns an error if a key has been modified since the caller reverted it with an undo. That write may have reapplied
-// the reverted change. It is then unclear which change the next undo should revert.
+// checkStillUndone returns an error if a key that the caller has reverted was changed again. It is then unclear what another undo
+// should revert.
 func (l *lastChange) checkStillUndone(ctx context.Context) error {
 	var names [][]byte
 	newest := map[string]*kv.KeyChange{}
@@ -203,8 +203,8 @@ func isAnonymous(a *kv.Author) bool {
 	return a.User == "" && a.Name == "" && slices.Contains(remote, a.Interface)
 }
 
-// read loads one change that the caller has made. A change, such as an import, can consist of several transactions. The arguments are
-// the revision of its first transaction and the history record of its last one.
+// read loads all transactions of one change that the caller has made, such as an import. The arguments identify the change's first and
+// last transactions.
 func (l *lastChange) read(ctx context.Context, first kv.Revision, last *kv.HistoryRecord) (*ownChange, error) {
 	c := &ownChange{last: last, revisions: []kv.Revision{last.Revision}}
 	if first < last.Revision {
@@ -240,8 +240,8 @@ func (l *lastChange) revertsOwnChange(ctx context.Context, record *kv.HistoryRec
 	return len(found) > 0, err
 }
 
-// ownRecords returns the history records that q selects and whose author is the caller. The parameter first is the lowest revision that q
-// selects. ownRecords returns an error if the history lacks records at or after that revision.
+// ownRecords returns the caller's own history records that match q. Pass the lowest revision that q selects; the history must be
+// complete from there on.
 func (l *lastChange) ownRecords(ctx context.Context, q kv.HistoryQuery, first kv.Revision) (all []kv.HistoryRecord, _ error) {
 	q.Series, q.Own, q.NoChanges, q.Limit = keySeries, true, true, kv.MaxHistoryLimit
 	for page, err := range Pages(ctx, l.empty.store, q) {

@@ -93,8 +93,8 @@ func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 
 // Err returns an error that wraps [kv.ErrHistoryGap] if earlier reads may have missed keys because the history is incomplete.
 //
-// Even if Err returns nil, a range read may have missed keys with a lease or TTL. These keys have a separate history ([kv.SeriesBusy]).
-// Use [Reader.Missing] to see the gaps in both histories.
+// A range read can miss keys with a lease or TTL even if Err returns nil. To detect that, check whether [Reader.Missing] reports a gap
+// in [kv.SeriesBusy].
 func (r *Reader) Err() error {
 	unknown, gaps := r.Missing()
 	r.mu.Lock()

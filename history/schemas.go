@@ -11,8 +11,11 @@ import (
 
 // Violations returns the planned changes that violate a schema.
 //
-// Deleting a required key such as "tls/cert" is no violation in these cases: (1) "tls" is optional, and is deleted completely. (2) All
-// keys under the schema are deleted. (3) The key is replaced by nested keys ("tls/cert/file"), or by a plain value at "tls".
+// An undo may delete a required key, such as "tls/cert", in these cases:
+//   - It deletes all of "tls", and "tls" is optional.
+//   - It deletes all keys that the schema covers.
+//   - It replaces the key with nested keys, such as "tls/cert/file".
+//   - It replaces the key with a plain value at "tls".
 func (p *Plan) Violations(ctx context.Context) (all []kv.Violation, _ error) {
 	var store kv.Store = p.store
 	if j, ok := store.(joined); ok {

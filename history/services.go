@@ -13,8 +13,8 @@ import (
 // health check and its health state. A field is nil if its key does not change.
 type instanceUndo struct{ instance, check, health *Change }
 
-// skipUnchecked keeps the undo from leaving a service instance without a health check that it needs. Such an instance would never be
-// marked as down. The undo therefore skips all keys of that instance.
+// skipUnchecked excludes a service instance from the undo if it would end up without a required health check. Nothing would ever mark
+// that instance as down.
 func (p *Plan) skipUnchecked(ctx context.Context) error {
 	undos := map[servicekey.Ref]instanceUndo{}
 	for i := range p.Changes {
@@ -45,8 +45,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The leader deletes a health check that is older than its service instance. So if the undo recreates an instance, the check
-		// survives only if the undo writes both in one transaction.
+		// When a service instance is recreated, the leader deletes any older health check for it. So the undo must write the instance
+		// and its check in the same transaction.
 		checkSurvives := instance.Old != nil || u.check != nil && atomic
 		hasCheck := check.New != nil && checkSurvives
 		unchecked[ref] = !hasCheck && needsCheck(instance, check, u.health)
@@ -61,8 +61,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 	return nil
 }
 
-// needsCheck reports whether a service instance must have a health check after the undo. The arguments say how the undo changes the
-// instance's registration, its health check and its health state. The last argument may be nil.
+// needsCheck reports whether a service instance must have a health check after the undo. Pass nil as the last argument if the undo does
+// not change the instance's health state.
 func needsCheck(instance, check Change, health *Change) bool {
 	switch {
 	case instance.New == nil:
@@ -71,20 +71,20 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// After the undo, nothing would remove this service instance when it fails: it would have no lease, TTL or health check. Allow this
-	// only if the instance already lacks all three. That is possible if a client has written its keys directly.
+	// An instance without a lease or TTL needs a health check, or it would never be removed when it fails. Make an exception if it had
+	// none of the three before the undo.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
 	return !hasNeither
 }
 
-// changeOf returns the state of a key before and after the undo. It returns *planned if that pointer is not nil. Otherwise the undo
-// leaves the key unchanged, so both Old and New hold the current state. A key that the caller may not read counts as missing.
+// changeOf returns the state of a key before and after the undo. Pass the planned change, or nil if the undo does not touch the key.
 func (p *Plan) changeOf(ctx context.Context, planned *Change, key []byte) (Change, error) {
 	if planned != nil {
 		return *planned, nil
 	}
 	found, err := kv.GetKeys(ctx, p.store, p.Request.Base, key)
 	switch {
+	// Treat a key that the caller may not read as missing.
 	case errors.Is(err, kv.ErrPermissionDenied):
 		return Change{Key: key}, nil
 	case err != nil:

@@ -129,8 +129,7 @@ type Plan struct {
 	// with a TTL.
 	now       kv.Time
 	clockRead time.Time
-	// oldRecords caches the lists in which 'concord apply' records the keys that it manages. The lists are read at the revision to
-	// which the undo returns. The map is nil until first use.
+	// oldRecords caches which keys 'concord apply' managed at the undo's target revision. It is nil until first use.
 	oldRecords map[string]*kv.KeyValue
 	// partOf is set if the undo reverts only a part of a larger change, such as some transactions of an import. It is the first
 	// revision of that larger change.
@@ -281,9 +280,10 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	return "", nil
 }
 
-// Check returns an error if [Plan.Commit] would refuse the undo because some keys cannot be reverted. The error normally wraps
-// [ErrConflict] or [kv.ErrHistoryGap]. It wraps neither if the only problem is that a service instance would be left without its health
-// check; see [Unchecked].
+// Check returns an error if [Plan.Commit] would refuse the undo because some keys cannot be reverted. The error tells why:
+//   - It wraps [ErrConflict] if a key was changed again, or may have been.
+//   - It wraps [kv.ErrHistoryGap] if the history lacks the old state of a key.
+//   - It wraps neither if the only problem is that a service instance would lose its health check; see [Unchecked].
 func (p *Plan) Check() error {
 	if p.Request.Partial {
 		return nil

@@ -26,8 +26,7 @@ func sequence[T any](items ...T) *yaml.Node {
 	return s
 }
 
-// node converts a string or a bool to a YAML node, and returns a *yaml.Node unchanged. The value nil gives a placeholder, which
-// keeps the position of a key whose value is set later.
+// node converts a string, a bool or a *yaml.Node to a YAML node. Pass nil to get a placeholder for a value that is set later.
 func node(value any) *yaml.Node {
 	switch v := value.(type) {
 	case *yaml.Node:

@@ -109,8 +109,7 @@ func (s *Server) findDomain(labels []string) (rest []string, domain string) {
 	return rest, domain
 }
 
-// answerInDomain adds the records for a name in domain, and reports whether the name exists. A name that has no records but has
-// subdomains counts as existing, because after an NXDOMAIN response, resolvers would not query its subdomains (RFC 8020, RFC 9156).
+// answerInDomain adds the DNS records for a name in the given domain, and reports whether the name exists.
 func (s *Server) answerInDomain(r *response, labels []string, domain string) (exists bool) {
 	if len(labels) == 0 {
 		s.answerApex(r, domain)
@@ -122,6 +121,8 @@ func (s *Server) answerInDomain(r *response, labels []string, domain string) (ex
 			return true
 		}
 	}
+	// A parent name such as "service.DOMAIN" exists although it has no records. NXDOMAIN would stop resolvers from querying the names
+	// below it (RFC 8020, RFC 9156).
 	switch rest, kind := cutLast(labels); {
 	case kind == "service":
 		return len(rest) == 0 || s.answerService(r, rest, domain)

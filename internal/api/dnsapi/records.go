@@ -104,10 +104,8 @@ func (r *response) address(name string, addr netip.Addr) dns.RR {
 }
 
 // addTargets adds an SRV record for each target, and puts the targets' IP addresses into the additional section.
-//
-// If space is short, it omits addresses first, because the client can query them. If even the SRV records do not fit, it adds a random
-// subset of the targets, each with its address.
 func (r *response) addTargets(targets []target, domain string) {
+	// If not all SRV records fit, the response gets a random subset of them, each with its IP address.
 	complete := targetsFit(targets, domain, r.limit-r.size)
 	seen := make(map[netip.Addr]bool)
 	var addresses []dns.RR
@@ -128,6 +126,7 @@ func (r *response) addTargets(targets []target, domain string) {
 			addresses = append(addresses, address)
 		}
 	}
+	// Omit the IP addresses for which there is no room. The client can query them separately.
 	for _, address := range addresses {
 		if !complete || r.reserve(r.additionalSize(address)) {
 			r.Extra = append(r.Extra, address)
@@ -149,9 +148,9 @@ func targetsFit(targets []target, domain string, space int) bool {
 	return true
 }
 
-// additionalSize returns the maximum encoded size of the A or AAAA record for an SRV target. It assumes name compression only while the
-// response is below 16 KiB, because DNS compression pointers cannot point beyond that offset.
+// additionalSize returns the maximum encoded size of the A or AAAA record for an SRV target.
 func (r *response) additionalSize(record dns.RR) int {
+	// DNS name compression can refer only to names in the first 16 KiB of a message.
 	if r.size < 1<<14-maxName {
 		return recordSize(record)
 	}

@@ -66,9 +66,9 @@ func (s *Server) delay(ctx context.Context, wg *sync.WaitGroup, packet []byte, r
 	})
 }
 
-// markStale marks a DNS response as possibly outdated, because this member has no leader. A negative response (unknown name, or no
-// service instances) becomes an error instead. Other members may know of a newer registration.
+// markStale marks a DNS response as possibly outdated, because this member has no leader.
 func (r *response) markStale() {
+	// Return an error instead of "not found", because other members may know of a newly registered service.
 	if r.Rcode == dns.RcodeNameError || r.noEndpoints {
 		r.failStale()
 		return

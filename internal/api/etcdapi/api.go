@@ -38,8 +38,8 @@ type Options struct {
 	// Progress is the idle time after which a watch with progress_notify sends a
 	// progress notification; default 10 min, as in etcd. Up to 10 % is added at random.
 	Progress time.Duration
-	// AcceptsBatches reports whether a gRPC stream can send several encoded responses with one call of SendMsg, as a pointer to a
-	// Batch of package flat. ctx is the context of the stream. By default, no stream can.
+	// AcceptsBatches reports whether a gRPC stream can send several responses at once, as a *flat.Batch. Pass the stream's context. By
+	// default, no stream can.
 	AcceptsBatches func(ctx context.Context) bool
 	// Logger is the logger; default: no log output.
 	Logger *slog.Logger
@@ -170,10 +170,8 @@ func requiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// whileUseful returns a context for a long-running call. Call done() when the call ends.
-//
-// The context is canceled when the API closes, or when this member lacks memory or cannot write its log. For clients that require a
-// leader, it is also canceled when the leader is lost. [context.Cause] then returns a gRPC status error.
+// whileUseful returns a context that ends when this member can no longer serve a long-running call, for example at shutdown. Its
+// [context.Cause] is then a gRPC status error. Call done() when the call ends.
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
 	ctx, end := context.WithCancelCause(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }

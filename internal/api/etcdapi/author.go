@@ -9,9 +9,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// withAuthor adds the author of a gRPC call to ctx, based on the request headers. Calls inside a KVStream stream share the headers of
-// the stream, so their context is returned unchanged.
+// withAuthor records in ctx who makes a gRPC call, based on the request headers.
 func withAuthor(ctx context.Context) context.Context {
+	// A call on a KVStream stream has no headers of its own. It inherits the [kv.Author] of the stream.
 	if parsedHeaders(ctx) != nil {
 		return ctx
 	}
@@ -19,9 +19,8 @@ func withAuthor(ctx context.Context) context.Context {
 	return kv.WithAuthor(ctx, OriginOf(ctx).Author(stated))
 }
 
-// authorStore wraps a store, and adds a [kv.Author] to the context of each call that can change keys.
-//
-// Watches and lease renewals need no author. For the remaining gRPC calls, [API.authorize] or [authServer.change] adds it.
+// authorStore wraps a store, so that the history can record who has changed a key. It adds a [kv.Author] to the context of each write.
+// For administrative calls, see [API.authorize] and [authServer.change].
 type authorStore struct {
 	kv.Store
 	auth kv.AuthStore // can be nil
@@ -31,10 +30,10 @@ func (s authorStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(withAuthor(ctx), t)
 }
 
-// Range reads keys. If authentication is on, it first adds the client's address to ctx, as part of a [kv.Author]. The address is needed
-// only to report a denied read.
+// Range reads keys.
 func (s authorStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if s.auth != nil && s.auth.Auth().Enabled {
+		// Add the client's address, so that it can be reported if the read is denied.
 		ctx = withAuthor(ctx)
 	}
 	return s.Store.Range(ctx, r)

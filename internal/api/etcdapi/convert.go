@@ -13,9 +13,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// toRange converts a valid request to a [kv.Range]. It ignores a negative limit or revision, as etcd does outside of transactions. The
-// sort enums of pb and kv have the same numbers. The last argument is true if the client has requested Concord's extensions.
+// toRange converts a valid request to a [kv.Range]. Pass true if the client has requested Concord's API extensions.
 func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
+	// Ignore a negative limit or revision, as etcd does outside of transactions. The sort enums can be cast, because they have the same
+	// numbers in both packages.
 	q := kv.Range{
 		Key: r.Key, End: r.RangeEnd,
 		Revision:  kv.Revision(max(r.Revision, 0)),
@@ -38,10 +39,10 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 	return q
 }
 
-// limitsBeforeSort reports whether the limit of r must be applied before sorting, for compatibility with etcd. etcd does this if r has
-// a sort target, but no sort order and no revision filter (etcd 3.7, server/etcdserver/txn/range.go, rangeLimit).
+// limitsBeforeSort reports whether to imitate a quirk of etcd, which applies the limit before sorting for some requests. Pass true for
+// Concord's own clients, which are exempt.
 //
-// The last argument is true if the client uses Concord's extensions. The result is then always false.
+// Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0

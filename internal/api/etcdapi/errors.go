@@ -30,9 +30,8 @@ func isNoLeader(err error) bool {
 	return status.Code(err) == codes.Unavailable && errors.Is(wire.FromStatus(status.Convert(err)), kv.ErrNoLeader)
 }
 
-// redirectWrites wraps the handler of m, so that etcd's Go client fails over from a blocked member. A blocked member cannot write its
-// log or lacks memory ([kv.Status.Blocked]). The client avoids stopped members, but would keep sending writes to this one. The wrapper
-// therefore returns a status that makes the client retry at its next endpoint.
+// redirectWrites wraps a gRPC method, so that etcd's Go client retries at another member while this one cannot write
+// ([kv.Status.Blocked]).
 func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 	name, enter := "/"+service+"/"+m.MethodName, m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
@@ -42,6 +41,7 @@ func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 		}
 		expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
 		if s := a.cluster.Status(); s.Blocked && !expectsError && wire.NeedsRepeatStatus(ctx, name) {
+			// This status makes etcd's Go client try its next endpoint. By itself, the client avoids only members that have stopped.
 			return nil, wire.RepeatStatus()
 		}
 		return response, err

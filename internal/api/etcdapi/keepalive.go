@@ -32,11 +32,11 @@ func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	return nil
 }
 
-// keepAliveStream is the state of one LeaseKeepAlive stream. Its context is canceled when a renewal fails; an unknown lease does not
-// count as a failure. When the last request has been answered, the context is canceled with the cause io.EOF.
+// keepAliveStream is the state of one LeaseKeepAlive stream.
 type keepAliveStream struct {
-	server  *leaseServer
-	stream  pb.Lease_LeaseKeepAliveServer
+	server *leaseServer
+	stream pb.Lease_LeaseKeepAliveServer
+	// ctx ends when a renewal fails with an error other than "lease not found". At the normal end of the stream, its cause is io.EOF.
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	request pb.LeaseKeepAliveRequest // reused for each request

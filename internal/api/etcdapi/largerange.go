@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A read is large if it returns at least largeResult bytes. The semaphore API.largeReads limits how many large reads run at once. A
-// large read with at least manyKeys keys also holds the semaphore while its response is encoded.
+// A read that returns at least largeResult bytes must acquire the semaphore API.largeReads. If it also returns at least manyKeys keys,
+// it keeps the semaphore until its response is encoded.
 const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")
@@ -52,8 +52,8 @@ func (r *rangeReply) endTurn() {
 	}
 }
 
-// encodeKVs encodes kvs as the protobuf field RangeResponse.kvs, with Concord's extension fields if wanted is true. To save memory, it
-// reuses one protobuf message for all pairs. It zeroes each element of kvs after encoding it.
+// encodeKVs encodes key-value pairs as the protobuf field RangeResponse.kvs. Pass true to include Concord's extension fields. To free
+// memory early, it zeroes the elements of the input slice.
 func encodeKVs(kvs []kv.KeyValue, wanted bool) []byte {
 	const field, usualOverhead = 2, 32
 	size := 0

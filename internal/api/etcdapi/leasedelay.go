@@ -30,9 +30,6 @@ type renewingConns struct {
 }
 
 // add records a lease renewal on conn. It reports whether the renewal may be delayed, to share a log entry with other renewals.
-//
-// The result is false if conn has renewed recently, because its client may be renewing leases one after another. It is also false if
-// only a few connections renew leases, because a delay would then save nothing.
 func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -42,11 +39,13 @@ func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 			r.previous = nil
 		}
 	}
+	// Do not delay a client that has renewed recently. It may be renewing many leases one by one, and the delays would add up.
 	if _, ok := r.current[conn]; ok {
 		return false
 	}
 	r.current[conn] = struct{}{}
 	_, recent := r.previous[conn]
+	// A delay pays off only if many connections are renewing leases.
 	return !recent && len(r.previous) >= minRenewingConns
 }
 

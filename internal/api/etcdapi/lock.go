@@ -60,15 +60,14 @@ func (s lockServer) lock(ctx context.Context, r, resp lockpb.Message) error {
 }
 
 // unlock deletes the key of a lock.
-//
-// If the delete is delayed, the client may meanwhile acquire the lock again, with the same key. To protect that new lock, unlock first
-// reads the current revision. It does not delete a key that was created later.
 func (s lockServer) unlock(ctx context.Context, r, resp lockpb.Message) error {
 	key := r.Bytes("key")
 	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: key}}}
 	found, err := s.store.Range(ctx, kv.Range{Key: key, KeysOnly: true})
 	switch {
 	case err == nil:
+		// Do not delete a key that is created after the read above. If the deletion is delayed, the client may have acquired the lock
+		// again with the same key.
 		t.Compare = []kv.Compare{{Key: key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)}}
 	case !errors.Is(err, kv.ErrPermissionDenied): // as in etcd, the permission to write is sufficient
 		return err
@@ -95,8 +94,7 @@ type candidate struct {
 	created     kv.Revision
 	// oldest is true if no candidate has an older key: this key owns the lock or leads the election.
 	oldest bool
-	// at is the response header of the transaction that entered this candidate into the lock or election, by creating its key or
-	// finding that the key exists.
+	// This is the response header of the transaction that created or found the candidate's key.
 	at kv.Header
 	// old is the candidate's key if that key existed before this request. It is nil if this request has created the key.
 	old *kv.KeyValue
@@ -197,17 +195,16 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release removes the client c from a lock's wait queue by deleting its key, even if ctx has ended.
-//
-// The key is kept if it is first in the queue, because the client may have retried and now hold the lock through it. This exception
-// does not apply if c.isPrivate is true, because no retry can use such a key.
+// release removes a client that has given up waiting from a lock's queue. It works even if ctx has ended.
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
+	// Only this call knows the key's lease, so no retry can be using the key.
 	if c.isPrivate {
 		_, _ = a.resign(ctx, c.key, c.created) // if this fails, the lease expires
 		return
 	}
+	// Keep the key if it is first in the queue. The client may have retried, and may now hold the lock with this key.
 	noOlderKey := kv.Compare{
 		Key: c.prefix, End: kv.Prefix(c.prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(c.created - 1),
 	}

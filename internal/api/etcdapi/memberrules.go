@@ -37,15 +37,15 @@ func started(all []*pb.Member) (voters, started, learners int) {
 	return voters, started, learners
 }
 
-// checkAdd checks whether a member can be added. After a voter is added, the voters that have
-// started must still form a quorum, and so must the healthy voters (etcd's
-// IsReadyToAddVotingMember). Adding a second voter to a cluster with one voter is always allowed.
+// checkAdd returns an error if a new member would endanger the quorum or exceed the limit on learners. Source: etcd's
+// IsReadyToAddVotingMember.
 func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner bool) error {
 	strict, most := s.rules()
 	voters, started, learners := started(all)
 	switch {
 	case learner && most > 0 && learners >= most:
 		return rpctypes.ErrGRPCTooManyLearners
+	// A cluster with one voter may always add a second one. It could not grow otherwise.
 	case learner || !strict || started == 1 && voters == 1:
 		return nil
 	case started < (voters+1)/2+1:
@@ -54,11 +54,8 @@ func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner 
 	return s.checkQuorum(ctx, 0, 1)
 }
 
-// checkQuorum returns an error if a membership change would leave too few healthy voters for a quorum. The parameter "gone" is the
-// member to remove, or 0. The parameter "more" is the number of new voters, which count as unhealthy.
-//
-// etcd is stricter: a voter is healthy only after it has been connected for five seconds (server/etcdserver/server.go, mayAddMember and
-// mayRemoveMember).
+// checkQuorum returns an error if a membership change would leave too few healthy voters for a quorum. Pass the ID of the member to
+// remove (or 0), and the number of voters to add.
 func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more int) error {
 	if s.caps.ClusterAdmin == nil {
 		return nil
@@ -67,6 +64,7 @@ func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more 
 	if err != nil {
 		return toStatus(err)
 	}
+	// New voters do not count as healthy yet.
 	voters, up := more, 0
 	for i := range all.Members {
 		m := &all.Members[i]
@@ -74,6 +72,8 @@ func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more 
 			continue
 		}
 		voters++
+		// etcd is stricter: a voter must have been connected for five seconds (server/etcdserver/server.go, mayAddMember and
+		// mayRemoveMember).
 		if m.Up() {
 			up++
 		}

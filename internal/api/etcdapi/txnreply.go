@@ -15,8 +15,7 @@ type txnReply struct {
 	changed  bool
 }
 
-// fromTxn converts the result of a transaction to etcd's response. If wanted is true, the response includes Concord's extension fields.
-// The caller adds the header.
+// fromTxn converts the result of a transaction to etcd's response, without the header. Pass true to include Concord's extension fields.
 func fromTxn(r *pb.TxnRequest, t *kv.TxnResult, wanted bool) *pb.TxnResponse {
 	reply := txnReply{wanted: wanted, revision: t.Revision}
 	if changes(t) {

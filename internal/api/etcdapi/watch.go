@@ -245,8 +245,10 @@ func (ws *watchStream) request(r *pb.WatchCreateRequest, w *watch) kv.WatchReque
 	return req
 }
 
-// assignID gives the watch w a unique ID and adds w to the stream. If w is invalid, it sends an error to the client and returns false.
-// Call it after the store has accepted the watch, so that permission errors take precedence. The caller holds mu.
+// assignID gives the watch a unique ID and adds it to the stream. It returns false if it has rejected the watch as invalid. The caller
+// holds mu.
+//
+// Let the store accept the watch first, so that permission errors are reported before other errors.
 func (ws *watchStream) assignID(w *watch) bool {
 	if w.empty {
 		ws.signalCreateDone()
@@ -350,11 +352,10 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 
 // deliverEvents sends events to the watch w, and returns false if w has ended. Pass all unsent events up to the given revision. The
 // caller holds mu.
-//
-// While the client waits for the answer to a progress request, events newer than ws.progress.minRevision are held back.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)
+		// Clients expect revisions in ascending order. So hold back events that are newer than the pending progress response.
 		if p := &ws.progress; p.pending {
 			for n > 0 && events[n-1].KV.ModRevision > p.minRevision {
 				n--
@@ -461,13 +462,13 @@ func (ws *watchStream) fail(w *watch, err error) {
 	ws.finishProgress()
 }
 
-// drop removes the watch w from the stream. The store ends a watch only when its callback returns false. So drop triggers the callback
-// with a progress request.
+// drop removes the watch w from the stream. The caller holds mu.
 //
-// The caller holds mu, and must send the cancel response before calling finishProgress. Otherwise, a progress response could wrongly
-// tell the client that w has sent all events.
+// Send the cancel response for w before calling finishProgress. If a progress response came first, the client would assume that it has
+// received all events of w.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
+	// The store ends a watch only when the watch's callback returns false. Request progress to make the store run that callback.
 	w.requestProgress()
 	ws.progress.wake.Broadcast() // w may be waiting in waitForProgress
 }

@@ -14,8 +14,8 @@ const maxCombinedBytes = 2 << 10
 // deferrer lets a watch handler postpone work, so that it can send the events of several watches together. It is an optional interface
 // of [kv.CallbackWatch]. The watches of a Concord member implement it.
 type deferrer interface {
-	// Defer schedules f to run after other watches have had a chance to deliver their pending events. It does not guarantee that all
-	// these watches finish first. If no other watch is waiting to run, Defer returns false and never calls f.
+	// Defer runs f later, so that other watches get a chance to deliver their events first (best effort). If no other watch is waiting,
+	// Defer returns false and never calls f.
 	Defer(f func()) bool
 }
 

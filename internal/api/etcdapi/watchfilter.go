@@ -8,9 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// filteredWatch receives events from the store, and passes only those that match a filter to a watch. It does not implement
-// [kv.SharedWatchHandler], because the filter modifies the field Match of each event, so the events cannot be shared with other
-// watches.
+// filteredWatch passes on to a watch only the events that match a filter.
+//
+// The filter writes to each event's Match field, so it needs its own copy of the events. Do not implement [kv.SharedWatchHandler] here.
 type filteredWatch struct {
 	to        *watch
 	selection filter.Selection

@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// blockedWatchBytes is the estimated memory for the goroutine and the events of a watch that waits to send. A gRPC stream reserves
-	// this memory in steps, each large enough for blockedBatch watches.
+	// blockedWatchBytes estimates the memory of a watch that is waiting to send: its goroutine and its events.
 	blockedWatchBytes = 12 << 10
-	blockedBatch      = 64
-	// smallWatchBytes is the memory that each watch gets for its start key and end key; see [gate.CallerLimits.AddWatch]. A watch with
-	// longer keys must reserve more.
+	// blockedBatch is the number of waiting watches for which a stream reserves memory at a time.
+	blockedBatch = 64
+	// smallWatchBytes is how many bytes the start and end keys of a watch may have before the watch must reserve extra memory; see
+	// [gate.CallerLimits.AddWatch].
 	smallWatchBytes = 256
 )
 
@@ -28,8 +28,8 @@ type watchMemory struct {
 
 	// blocked is the number of watches that wait for the mutex of the stream.
 	blocked atomic.Int64
-	// delivered signals when the stream's latest large watch response no longer occupies memory: the context is then canceled. It is
-	// nil before the first large response.
+	// This context is canceled once the stream's latest large response has been delivered. The pointer is nil before the first large
+	// response.
 	delivered atomic.Pointer[context.Context]
 }
 
@@ -52,9 +52,9 @@ func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), e
 	}, nil
 }
 
-// sendLarge sends a response with large watch events. The events must count towards the memory limit until the response is delivered.
-// To signal that moment, sendLarge stores a context in ws.memory.delivered, which is canceled on delivery. The caller holds mu.
+// sendLarge sends a large watch response, which counts towards the memory limit until it is delivered. The caller holds mu.
 func (ws *watchStream) sendLarge(r *pb.WatchResponse) {
+	// This context is canceled when the response has been delivered, so that its memory can be released.
 	delivered, done := context.WithCancel(context.Background())
 	ws.memory.delivered.Store(&delivered)
 	limits := ws.memory.limits // the callback below must not capture ws; see API.responses

@@ -28,8 +28,8 @@ type progress struct {
 	// higher revision are sent only after that response, because clients expect revisions in
 	// ascending order.
 	minRevision kv.Revision
-	// admitted is the highest revision whose events may already be on their way to the client; see [watch.Admit]. A later progress
-	// request must not be answered with a lower revision.
+	// This is the highest revision that [watch.Admit] has allowed a watch to send. Later progress responses must not report a lower
+	// one.
 	admitted kv.Revision
 	wake     sync.Cond
 }
@@ -67,8 +67,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether the watch starts later than revision at+1. As in etcd, such a watch gets no progress notification yet.
-// The result is always false for clients that use Concord's API extensions.
+// startsAfter reports whether it is too early to send w a progress notification for the given revision. etcd sends none to a watch that
+// starts in the future. Concord's own clients always get one.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to
@@ -98,8 +98,10 @@ func (ws *watchStream) finishProgress() {
 	}
 }
 
-// waitForProgress keeps the revisions on a watch stream in ascending order. Call it before w sends the events of revision rev. It
-// blocks while a pending progress response could still report a lower revision. It returns false if w has ended. The caller holds mu.
+// waitForProgress makes the events of revision rev wait for a pending progress response with a lower revision. Clients expect revisions
+// in ascending order.
+//
+// It returns false if the watch has ended. The caller holds mu.
 func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	p := &ws.progress
 	for p.pending && rev > p.minRevision {
@@ -115,15 +117,14 @@ func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	return true
 }
 
-// Admit returns the highest revision in [from, to] whose events w may send. It waits if a progress notification must be sent before
-// these events.
-//
-// The store calls Admit before it reserves memory for large events. Waiting with reserved memory could deadlock: the notification waits
-// for other watches, which may need that memory.
+// Admit returns the highest revision in [from, to] whose events the watch may send now. The store calls it before reserving memory for
+// large events.
 func (w *watch) Admit(from, to kv.Revision) kv.Revision {
 	ws, p := w.stream, &w.stream.progress
 	ws.lockForWatch()
 	defer ws.mu.Unlock()
+	// Wait for a pending progress response now, before memory is reserved. Waiting later could deadlock: the response depends on other
+	// watches, which may need that memory.
 	if !ws.isActive(w) || !ws.waitForProgress(w, from) {
 		return to // the watch ends when it receives the events
 	}

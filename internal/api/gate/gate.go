@@ -51,8 +51,7 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// Both stores take the authenticated caller from the context of each call. The second store also lets a long request continue after
-	// users or roles have changed; see [Gate.Renewing].
+	// These stores run each call as the user in the call's context. For the difference between them, see [Gate.Renewing].
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.

@@ -70,13 +70,11 @@ func (g *Gate) caller(ctx context.Context, c Credentials) (kv.Caller, error) {
 }
 
 // callerWhileDisabled identifies a client while authentication is off on this member. The client is normally anonymous.
-//
-// The exception is a token that may be newer than this member's state. The cluster may have just enabled authentication, so the member
-// catches up and verifies that token.
 func (g *Gate) callerWhileDisabled(ctx context.Context, c Credentials) (kv.Caller, error) {
 	if !c.HasToken || !g.mayBeNewer(c.Token) {
 		return kv.Caller{}, nil
 	}
+	// The cluster may have just enabled authentication, and this member may not know it yet. Catch up, and verify the token.
 	if caller, err := g.tokenCaller(ctx, c.Token); err == nil {
 		return caller, nil
 	}

@@ -8,9 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RequireLeader ends a stream if this member has had no leader for the time [Config.NoLeader]. It then calls cancel([kv.ErrNoLeader]),
-// which must not block. A member that cannot receive the leader's changes ([kv.Status.Blocked]) also counts as having no leader. Call
-// done() when the stream ends.
+// RequireLeader calls cancel([kv.ErrNoLeader]) if this member cannot follow a leader for the duration [Config.NoLeader]. The callback
+// must not block. Call done() to stop monitoring.
 func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
@@ -22,9 +21,8 @@ var ErrBlocked = &kv.Error{
 	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
 }
 
-// RequireProgress calls cancel with [ErrBlocked] if the member stays blocked for the duration [Config.NoLeader]. A blocked member
-// receives no changes, because it cannot write its log or lacks memory; see [kv.Status.Blocked]. Its clients would otherwise keep
-// waiting for changes that other members applied long ago. See also RequireLeader.
+// RequireProgress calls cancel([ErrBlocked]) if this member lacks memory or cannot write its log for the duration [Config.NoLeader].
+// This keeps clients from waiting for changes that the member cannot receive. See also [Gate.RequireLeader].
 func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }

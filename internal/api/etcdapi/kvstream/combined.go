@@ -23,9 +23,9 @@ import (
 // maxTimeout caps the timeout that a client requests for a call. A huge value would overflow a time.Duration.
 const maxTimeout = 365 * 24 * time.Hour
 
-// combinedStream serves one stream of the gRPC method Combined, on which a client sends several calls in one message. It queues the
-// calls, and a worker goroutine executes them one after the other. If a call has to wait, another worker continues with the next call.
-// The writes of one message can therefore share a Raft log entry, and its reads can share one ReadIndex request.
+// combinedStream serves one stream of the gRPC method Combined, on which a client sends several calls in one message.
+//
+// When a call blocks, another goroutine starts the next one. This lets the calls share a Raft log entry or a ReadIndex request.
 type combinedStream struct {
 	// Set by serveCombined, then read only.
 	*kvStreams
@@ -338,8 +338,8 @@ func (s *combinedStream) sendResults() {
 	}
 }
 
-// fill appends the results of the waiting calls to the batch, in order, until the batch is full. It returns the batch, and the calls
-// whose results need no further batch. The third return value is the call whose result fit only partly, or nil.
+// fill packs the results of the waiting calls into the batch until it is full. It also returns the calls that fit completely, and the
+// call that fit only partly, if any.
 func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, sent []*combinedCall, unfinished *combinedCall) {
 	for i, c := range waiting {
 		var data []byte

@@ -158,12 +158,12 @@ func (s *kvStream) answer(decode func(any) error) error {
 	return s.end
 }
 
-// stop waits for the running request to finish, and returns the stream's final status. The default status is ErrGRPCStopped. It tells
-// the client that any request without a response was not executed.
+// stop waits for the running request to finish, and returns the stream's final status.
 func (s *kvStream) stop() error {
 	s.busy.Lock()
 	defer s.busy.Unlock()
 	if s.end == nil {
+		// This status tells the client that its unanswered requests were not executed.
 		s.end = rpctypes.ErrGRPCStopped
 	}
 	return s.end
