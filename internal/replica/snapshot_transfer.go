@@ -35,13 +35,12 @@ func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
 }
 
-// replaceLostSnapshot is called after a snapshot could not be sent to a follower. If that snapshot was discarded as damaged, it
-// requests a new one. The follower then need not wait for the next regular snapshot.
-//
-// It does nothing on a quarantined member, whose data may be wrong.
+// replaceLostSnapshot requests a new snapshot if the one that a follower needs was discarded as damaged. This saves the follower from
+// waiting for the next regular snapshot.
 func (r *Replica) replaceLostSnapshot(index uint64) {
 	list := r.cfg.Snapshots.List()
 	isLost := len(list) == 0 || list[0].Index < index
+	// Take no snapshot on a quarantined member, because its data may be wrong.
 	if isLost && r.Fault() != FaultQuarantined {
 		r.inbox.put(Input{Kind: InputTakeSnapshot})
 	}

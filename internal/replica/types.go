@@ -8,13 +8,14 @@ import (
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 )
 
-// Position contains the index, term and cluster time of a log entry. The cluster time is in
-// milliseconds and never decreases. Wall is the leader's wall-clock time in milliseconds since
-// 1970, or 0 if the entry has none. Position is an alias of an unnamed type, so that the state
-// machine does not have to import this package.
+// Position identifies a log entry and says when it was proposed. It is an alias, so that the state machine can use the same type
+// without importing this package.
 type Position = struct {
 	Index, Term uint64
-	Now, Wall   int64
+	// Both timestamps are in milliseconds:
+	//   - Now is from the cluster's monotonic clock.
+	//   - Wall is the leader's Unix time, or 0 if unknown.
+	Now, Wall int64
 }
 
 // Machine is the replicated state machine. Only one goroutine calls its methods.

@@ -158,11 +158,11 @@ func decodeRaftHeader(e envelope) raftHeader {
 	return raftHeader{kind: e.kind}
 }
 
-// forwardMessage carries a batch of commands ([Group]) from a follower to the leader. The field "stream" is the batch's sequence
-// number.
+// forwardMessage carries a numbered batch of commands ([Group]) from a follower to the leader.
 //
-// Two special messages have no commands. With the number 0, the follower asks which batch the leader expects next. With a number n > 0,
-// it cancels all batches up to n.
+// A message without commands has a special meaning:
+//   - If stream == 0, it asks which batch the leader expects next.
+//   - If stream > 0, it cancels all batches up to that number.
 type forwardMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower

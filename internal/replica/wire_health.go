@@ -145,8 +145,8 @@ func decodeCondition(v uint64) condition {
 	}
 }
 
-// report describes the health of one member, and lists the peers from which that member receives messages. Members relay each other's
-// reports. The leader thus learns about voters that it cannot reach, even those that stopped before the leader joined the cluster.
+// report describes the health of one member. Members relay each other's reports, so that the leader also learns about voters that it
+// has never been able to reach.
 type report struct {
 	condition
 	member, incarnation uint64   // of the author

@@ -11,9 +11,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// ChangeAddrs writes the changes to the settings file. In the machine's client profile, it also replaces the endpoint "from" with "to",
-// unless "to" is empty. After an error, both files are unchanged. The returned function reverts the changes, but skips a file that was
-// modified again.
+// ChangeAddrs writes a member's new addresses to its settings file and its client profile. After an error, both files are unchanged.
+// The returned function reverts the change.
 func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (undo func() error, err error) {
 	paths := []string{l.ProfileFile(cluster), l.SettingsFile()}
 	before := readAll(paths)
@@ -26,6 +25,7 @@ func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (
 	written := readAll(paths)
 	undo = func() (err error) {
 		for i, now := range readAll(paths) {
+			// Do not revert a file that someone else has modified in the meantime.
 			if before[i] != nil && bytes.Equal(now, written[i]) && !bytes.Equal(now, before[i]) {
 				err = errors.Join(err, atomicfile.Replace(paths[i], before[i]))
 			}

@@ -11,9 +11,8 @@ import (
 // is not reported.
 const retryTime = time.Second
 
-// distrust keeps 'concord doctor' from reporting harmless TLS handshake failures. If a user has accepted an untrusted certificate, the
-// browser aborts each handshake, and then retries successfully. So distrust records, for each client that has aborted a handshake,
-// whether a later one succeeded.
+// distrust keeps 'concord doctor' from reporting an aborted TLS handshake if the client's retry succeeds. Browsers routinely abort and
+// retry when the user has accepted an untrusted certificate.
 type distrust struct {
 	mu      sync.Mutex
 	retries map[string]*bool // by IP address: whether a handshake has succeeded after the aborted one

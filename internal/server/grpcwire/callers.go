@@ -25,8 +25,8 @@ func (c Callers) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, c.wrapUnary, c.wrapStream)
 }
 
-// parser returns the HTTP/2 frame parser of a gRPC call's connection. The parser can check the size of a message before gRPC reads it.
-// The result is nil if authentication is off, or if the connection does not support this check.
+// parser returns the [Parser] that can check the sizes of a gRPC call's messages before gRPC reads them. It returns nil if this check
+// is unnecessary or impossible.
 func (c Callers) parser(ctx context.Context) *Parser {
 	if !c.AuthEnabled() {
 		return nil
@@ -101,16 +101,14 @@ func (i *Parser) onlySmallRequests() bool {
 	return i.unannounced == 0 && i.large.Load() == 0
 }
 
-// awaitMessage waits for the length prefix of message n of a gRPC call, and reports whether that message is large.
-//
-// After a large message, flow control pauses the client until the server has read that message. So if message n+1 is already arriving,
-// message n was small.
+// awaitMessage waits until the size of a gRPC call's nth message is known, and reports whether the message is large.
 func (i *Parser) awaitMessage(ctx context.Context, n int64) (large bool) {
 	stream := i.internals.streamID(ctx)
 	for {
 		i.mu.Lock()
 		c := i.calls[stream]
 		if c == nil || c.complete || c.announced.count >= n {
+			// If a later message is already arriving, this one was small: flow control would have paused the client during a large one.
 			large = c != nil && c.large != nil && c.announced.count == n
 			i.mu.Unlock()
 			return large

@@ -41,8 +41,9 @@ type boundedCodec struct {
 	releaseFunc func(response any) func()
 }
 
-// NewCodec returns the gRPC codec of a server. ops limits the operations per transaction; see [kv.Limits.Ops]. releaseFunc must return
-// a cleanup function for a response, or nil. The cleanup runs after gRPC has sent that response.
+// NewCodec returns the server's gRPC codec. ops limits the operations per transaction; see [kv.Limits.Ops].
+//
+// releaseFunc is called for each response. If it returns a function, that function runs after the response has been sent.
 func NewCodec(ops int, releaseFunc func(response any) func()) encoding.CodecV2 {
 	c := newBoundedCodec(ops)
 	c.CodecV2, c.releaseFunc = &largeCodec{CodecV2: c.CodecV2}, releaseFunc
@@ -58,8 +59,7 @@ func newBoundedCodec(ops int) *boundedCodec {
 
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// Arrange to release the memory that is reserved for the response. Even a response with a small encoding can have a reservation,
-	// because it may have been larger before encoding.
+	// Check every response for reserved memory to release. Even a small one may have needed much memory before it was encoded.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:

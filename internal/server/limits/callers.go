@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// These constants set the size of a callerTable: 64 shards with one lock each, 64 buckets per shard, and 8 entries per bucket. The size
-// is fixed, to limit memory use. In a full bucket, a new client evicts the entry with the lowest callerEntry.value. The hash is seeded,
-// so an attacker cannot choose whom to evict.
+// A callerTable is a hash table with a fixed size, to limit its memory use. It has 64 shards, 64 buckets per shard, and 8 entries per
+// bucket.
 const (
 	tableShards = 64
 	tableSets   = 64
@@ -24,6 +23,7 @@ type callerEntry struct {
 }
 
 type callerTable struct {
+	// seed randomizes the hash, so that an attacker cannot choose which client to evict from the table.
 	seed   maphash.Seed
 	shards [tableShards]struct {
 		mu     sync.Mutex
@@ -71,10 +71,10 @@ func (t *callerTable) addressKey(a address) uint64 {
 }
 
 // rateLimiter limits each client's request rate with the generic cell rate algorithm (ITU-T I.371, annex A, virtual scheduling).
-//
-// callerEntry.value stores when the client may send a full burst again. callerEntry.extra stores the client's permitted interval
-// between requests, to detect a change of its limit.
 type rateLimiter struct {
+	// The table has one entry per client:
+	//   - callerEntry.value is the time at which the client may send a full burst again.
+	//   - callerEntry.extra is the client's rate limit, as the time between two requests.
 	*callerTable
 	epoch           time.Time
 	interval, burst time.Duration
@@ -100,8 +100,8 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	return wait
 }
 
-// reserve returns how long a request must wait because of the rate limit. The key identifies a client, which may send one request per
-// interval on average. If wait > longest, ok is false and the request is not counted.
+// reserve counts a request towards a client's rate limit, and returns how long the request must wait. If the wait would be too long, it
+// counts nothing and returns false.
 func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration) (wait time.Duration, ok bool) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)

@@ -52,11 +52,9 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
-		// Wait for the rate limit before reading the request body, so that a large write uses no shared memory while it waits.
-		//
-		// The exception is a Range request whose access token has its own rate limits. The body decides which limit applies, so it is
-		// read first.
+		// Where possible, wait for the rate limit before reading the request, so that a large write holds no memory while it waits.
 		if isRange && l.hasOwnRate(s) {
+			// The content of a Range request decides which of the token's rate limits applies, so decode it first.
 			decode = l.admitDecoded(ctx, s, decode)
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
 			return nil, etcdapi.StatusOf(err)
@@ -123,8 +121,7 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 
 // ServeCalls serves a gRPC stream that carries many unary calls. The stream does not count towards Config.Streams.
 //
-// serve gets two views of the stream. It must receive on "requests", which has no rate limit because each call is limited separately.
-// It must send on "responses", which detects a client that stops reading.
+// The callback must receive only on its first argument, and send only on its second.
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
@@ -136,6 +133,8 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	}
 	stream = l.LimitQueues(stream)
 	ctx := etcdapi.WithParsedHeaders(stream.Context())
+	// Requests bypass the stream's rate limit, because each call is limited separately. Responses go through the wrapper that detects a
+	// client that stops reading.
 	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, s)
 }
 

@@ -37,10 +37,10 @@ type cost struct {
 	refusals map[string]int64
 }
 
-// noteOrigin saves a request's client address for the usage statistics. To avoid an atomic write per request, it overwrites a saved
-// address only for a newer connection, or at every 1021st request.
+// noteOrigin saves a request's client address for the usage statistics.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
+	// Refresh the saved address only occasionally, to avoid an atomic write on every request.
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
 		slot.Store(new(s.from))
 	}
@@ -56,8 +56,7 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report returns the resource usage of one client. It copies the last periodic measurement (the argument, which may be nil), and fills
-// in the current totals.
+// report returns the resource usage of one client. Pass the latest periodic measurement, or nil if there is none.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()

@@ -74,8 +74,8 @@ func (e *elementCounter) add(text []byte) {
 	}
 }
 
-// admitElements counts the operations and conditions in the next chunk of a JSON transaction. When the total first exceeds fewElements,
-// it reserves memory to decode the whole transaction. For the unread part, it assumes the highest possible count.
+// admitElements counts the operations and conditions in the next chunk of a JSON transaction. Once there are many, it reserves the
+// memory to decode the whole transaction.
 func (b *largeBody) admitElements(text []byte) (err error) {
 	e := b.elements
 	switch e.add(text); {
@@ -93,6 +93,7 @@ func (b *largeBody) admitElements(text []byte) (err error) {
 	}
 	size := e.pool.max
 	if length := b.request.ContentLength; length > 0 {
+		// Assume the worst for the unread part of the body: one operation in every two bytes.
 		size = min(size, (e.count+(length-b.read)/2)*elementBytes)
 	}
 	e.memory, err = b.reserve(e.pool, size)

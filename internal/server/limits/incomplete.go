@@ -26,9 +26,8 @@ type incompleteLimit struct {
 	sources map[*Source]struct{} // all sources that have had incomplete messages
 }
 
-// When partly received messages use too much memory, the server disconnects the client with the highest score: bytes * (age + minAge).
-// Without minAge, a huge new message would have the score 0. minAge is small, so that a stalled client still scores higher than a fast
-// one.
+// minAge is added to a message's age in the score (bytes * age) by which [incompleteLimit] picks clients to disconnect. Without it, a
+// huge new message would score 0. It must be small, so that stalled clients still go first.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {

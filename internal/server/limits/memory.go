@@ -12,10 +12,6 @@ import (
 
 const (
 	// processMemory is the number of bytes reserved for the process itself.
-	//
-	// Clients may use 13/16 of the memory limit, minus the stored data and processMemory. They always get at least
-	// 1/resources.ClientMemoryDivisor of the limit. The fraction 13/16 must stay below 7/8, the level at which the member rejects
-	// writes.
 	processMemory = 48 << 20
 )
 
@@ -24,14 +20,12 @@ const (
 // while clients use too much memory.
 const memoryCheckInterval, idleCheckInterval, minCheckInterval = 250 * time.Millisecond, 2 * time.Second, 5 * time.Millisecond
 
-// watchMemory limits the memory of client connections, so that enough memory remains for writes. It
-// also closes the connections of clients that transfer data too slowly. It does this even if the
-// member has no memory limit, because a slow client can block the memory pool that all large
-// requests share.
+// watchMemory regularly limits the memory of client connections, so that enough remains for writes.
 func (l *Limits) watchMemory(ctx context.Context) {
 	limited := l.opts.Stats != nil
 	for {
 		limited = limited && l.limitClientMemory()
+		// Even without a memory limit, a slow client can block the memory pool that all large requests share.
 		l.closeSlowTransfers()
 		l.callers.measure(time.Now())
 		interval := memoryCheckInterval
@@ -57,6 +51,7 @@ func (l *Limits) limitClientMemory() bool {
 	}
 	budget := memory.Limit / resources.ClientMemoryDivisor
 	if !memory.Full {
+		// Let clients fill the memory up to 13/16 of the limit. This must stay below 7/8, where the member starts to reject writes.
 		budget = max(budget, memory.Limit-memory.Limit*3/16-processMemory-l.opts.Cluster.Status().MemoryBytes)
 	}
 	if n := l.open.limitMemory(budget); n > 0 {

@@ -123,8 +123,8 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 	return p.add(c, size, share), nil
 }
 
-// joinQueue lets only one call per client address request memory from the pool at a time. To wait for your turn, acquire the semaphore
-// "first". Call leave when you no longer need the semaphore.
+// joinQueue returns the semaphore on which the calls from one client address take turns to request memory. Call leave() when you no
+// longer need it.
 func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -44,8 +44,8 @@ type episodes struct {
 	all map[[3]string]*episode
 }
 
-// add counts one occurrence of a problem for 'concord doctor'. Recent occurrences with the same kind, subject and reason form one
-// [episode]. The callback must set the episode's description and advice, and return whether [Limits.Findings] should report it.
+// add counts one occurrence of a problem for 'concord doctor'. The callback must fill in the problem's description and advice, and
+// return whether it is worth reporting.
 func (s *episodes) add(kind, subject, reason string, amount int64, describe func(*episode) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

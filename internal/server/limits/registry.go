@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// maxCallers and maxTokens limit the entries of a callerRegistry, to keep it at about 16 MiB. maxCallers is a soft limit: callers
-	// with open streams are never evicted. Each of these callers needs a connection, and the memory limit bounds the number of
-	// connections.
+	// maxCallers and maxTokens keep a callerRegistry at about 16 MiB.
+	//
+	// Callers with open streams can exceed maxCallers. Their number is still bounded, because each needs a connection.
 	maxCallers, maxTokens = 1 << 14, 1 << 15
 	// evictionSample is how many callers are compared when the callerRegistry is full and must drop one. The caller with the fewest
 	// requests is dropped.

@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// The results of all reads together may use 1/resultShare of the member's memory limit. A single large result may use more: all
-	// free memory, plus 1/singleShare of the limit.
+	// These constants are divisors of the member's memory limit:
+	//   - All read results together may use limit/resultShare.
+	//   - One oversized result may use the free memory plus limit/singleShare.
 	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
@@ -39,8 +40,8 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	}
 	m := l.memoryOf(from)
 	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
-	// The JSON gateway needs the memory until it has sent the HTTP response. Pool.releaseConn frees it then, so return a release
-	// function that does nothing. If the connection is already closed, return the real one.
+	// The JSON gateway needs the memory until it has sent the HTTP response. So leave the release to Pool.releaseConn, which runs at
+	// that point.
 	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
 		return func() {}, nil
 	}
@@ -112,8 +113,7 @@ type deferredCalls struct {
 	ended bool
 }
 
-// add stores f, so that the next call of [deferredCalls.run] executes it. If run has already been called for the last time, f would
-// never be executed, so add does not store it and returns false.
+// add queues f for the next call of [deferredCalls.run]. It returns false if there will be no next call.
 func (d *deferredCalls) add(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -121,8 +121,8 @@ func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 // so it is too expensive to repeat for each rejected connection.
 const searchPause = 100 * time.Millisecond
 
-// shedAtAddress closes some connections from one client address, and returns how many it has closed. It affects only the users and
-// tokens that have too many connections from this address. The parameter "tolerated" is the number that each may have.
+// shedAtAddress closes some connections of each authenticated client that has too many from the given address. It returns how many it
+// has closed.
 func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	if last := t.lastSearch.Load(); last != nil && time.Since(*last) < searchPause {
 		return 0
@@ -184,15 +184,16 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether the connection c may open another stream or watch. While memory is scarce, it restricts the callers that use
-// the most memory. Such a caller is refused only on connections that use much memory. Its other connections may belong to another
-// application with the same credentials.
+// admit reports whether a connection may open another stream or watch. While memory is scarce, it refuses the connections that use the
+// most.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {
 		return true
 	}
 	if s := t.scarce.Load(); s != nil {
 		if largest, heavy := s.heavy[c.callerKey()]; heavy {
+			// Refuse only this client's largest connections. The small ones may belong to another application with the same
+			// credentials.
 			return c.usage.bytes() < largest/2
 		}
 		return c.usage.bytes() < s.threshold

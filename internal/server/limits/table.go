@@ -47,8 +47,7 @@ type connTable struct {
 	// scarce identifies the callers that use the most memory. It is nil unless the last call of limitMemory found that clients had almost
 	// used up their memory budget.
 	scarce atomic.Pointer[scarcity]
-	// onShed is called after the server has closed connections with calls in progress in order to enforce a limit. s describes the caller
-	// that owned them. onShed may be nil.
+	// onShed, if not nil, is called after the server has closed active connections of a client to enforce a limit.
 	onShed func(s *callerShare, cause string, closed int)
 	// exceeded wakes up watchMemory when clients use more memory than the budget.
 	exceeded chan struct{}
@@ -175,11 +174,11 @@ const newConnTime = time.Second
 
 func (c *Account) isNew() bool { return time.Since(c.opened) < newConnTime }
 
-// closeBusy closes connections from the list conns until it has freed the given number of bytes. It skips connections that are younger
-// than newConnTime, so that short requests can finish. Of the others, it closes the newest first, so that the older clients of a host
-// remain connected.
+// closeBusy tries to free size bytes of memory by closing some of the given connections.
 func (t *connTable) closeBusy(conns []*Account, size int64) (closed int) {
+	// Spare the connections that were just opened, so that short requests can finish.
 	conns = slices.DeleteFunc(slices.Clone(conns), (*Account).isNew)
+	// Close the newest connections first, so that long-running clients stay connected.
 	slices.SortFunc(conns, func(a, b *Account) int { return cmp.Compare(b.id, a.id) })
 	return t.closeFirst(conns, size)
 }

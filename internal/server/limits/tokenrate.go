@@ -45,8 +45,7 @@ var methodClasses = map[string]class{
 	"/etcdserverpb.Maintenance/Status":   probeClass,
 }
 
-// of returns a copy of s with the right rate limit class for the request. Most requests keep the class of their gRPC method. A
-// count-only read of one key gets probeClass, and a watch progress request gets progressClass.
+// of returns a copy of s whose rate limit category matches the content of the request.
 func (s sender) of(request any) sender {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
@@ -80,8 +79,7 @@ func classOfHTTP(r *http.Request) class {
 	return workClass
 }
 
-// rate returns the allowed requests per second for the request category c. The argument is the rate limit of an access token.
-// Background requests, such as lease renewals, get at least minUpkeepRate.
+// rate returns how many requests of this class an access token may send per second, given the token's configured rate limit.
 func (c class) rate(token int64) int64 {
 	if c == workClass {
 		return token

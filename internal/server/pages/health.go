@@ -214,10 +214,7 @@ func firstFailure(ctx context.Context, checks []check) error {
 	return nil
 }
 
-// installChecks serves health checks under a path such as /readyz. /readyz runs all checks, except those in the query parameter
-// "exclude".
-//
-// /readyz/NAME runs a single check. For these paths only, each check in the last argument replaces the normal check of the same name.
+// installChecks serves health checks under a path. For example, /readyz runs all checks, and /readyz/NAME runs one.
 func installChecks(routes *router.Router, path string, checks []check, alone ...check) {
 	routes.Public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]
@@ -226,6 +223,7 @@ func installChecks(routes *router.Router, path string, checks []check, alone ...
 		}))
 	}))
 	for _, c := range checks {
+		// A check can have a variant that is used when it is requested on its own.
 		if i := slices.IndexFunc(alone, func(other check) bool { return other.name == c.name }); i >= 0 {
 			c = alone[i]
 		}

@@ -83,9 +83,9 @@ type countedStream struct {
 	call *metrics.Method
 }
 
-// SendMsg sends one response or a batch of responses, and counts them for the metrics. gRPC's own SendMsg cannot send a batch, so a
-// batch goes directly to the transport. It bypasses the remaining stream wrappers, but none of them inspects responses.
+// SendMsg sends one response or a batch of responses, and counts them for the metrics.
 func (s countedStream) SendMsg(m any) error {
+	// A batch skips the SendMsg methods of the wrapped streams. That is safe, because none of them inspects responses.
 	responses, err := grpcwire.Send(s.ServerStream, m)
 	if err == nil {
 		s.call.Sent(responses)

@@ -36,11 +36,10 @@ func headerCredentials(r *http.Request) gate.Credentials {
 	return gate.Credentials{}
 }
 
-// restClientTLS returns r.TLS, or nil if r could be a cross-site request forgery. Browsers attach the user's client certificate to
-// forged requests too, so the certificate must be ignored.
-//
-// JSON requests always get r.TLS. A foreign site can send them only after a successful CORS preflight, which carries no certificate.
+// restClientTLS returns r.TLS, or nil if r could be a cross-site request forgery. Browsers attach the user's client certificate even to
+// forged requests.
 func restClientTLS(r *http.Request) *tls.ConnectionState {
+	// Another site cannot forge a JSON request. It would first have to pass a CORS preflight, which carries no certificate.
 	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !IsFromOtherSite(r) {
 		return r.TLS
 	}

@@ -43,11 +43,8 @@ func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	return all
 }
 
-// Adopt returns the CAs that a client should trust after a verified TLS handshake with a member. The result starts with the CAs that
-// are listed in the member's certificate.
-//
-// From the client's current list, Adopt keeps the CA that signed this certificate. It also keeps all newer CAs, because the member may
-// not know them yet.
+// Adopt returns the CAs that a client should trust after a verified TLS handshake with a member. The CAs that the member announces in
+// its certificate come first.
 func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x509.Certificate) {
 	if len(state.VerifiedChains) == 0 {
 		return trusted
@@ -59,15 +56,16 @@ func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x50
 	}
 	candidates := slices.Concat(trusted, state.PeerCertificates[1:])
 	for _, uri := range chain[0].URIs {
-		// Find the CA certificate that this URI in the server's certificate refers to. The URI contains only a hash of the CA's public
-		// key. So also verify the CA certificate's self-signature, which proves that its other fields are unaltered.
+		// Find the CA whose public key has the hash in this URI.
 		at := slices.IndexFunc(candidates, func(c *x509.Certificate) bool {
+			// The hash covers only the public key. The self-signature proves that the rest of the certificate is unaltered.
 			return PinOf(c).uri().String() == uri.String() && c.CheckSignatureFrom(c) == nil
 		})
 		if at >= 0 {
 			next = append(next, candidates[at])
 		}
 	}
+	// Keep trusting the CA that has signed the member's certificate. Keep all newer CAs too, because the member may not know them yet.
 	return withoutDuplicates(append(next, trusted[signer:]...))
 }
 

@@ -33,11 +33,10 @@ type format struct {
 	again string
 }
 
-// The prefixes of join tokens and login codes.
+// The prefixes of join tokens and login codes. Both must start with kv.TokenPrefix, which makes members reject them as malformed access
+// tokens.
 //
-// Both start with kv.TokenPrefix, so that they cannot be used as access tokens: a member rejects a token with that prefix and the wrong
-// length. Without the prefix, the member would just look up the token's hash. It could find a match, because join tokens are stored as
-// access tokens; see [Token.Entries].
+// Without that, a client could authenticate with a join token, because it is stored among the access tokens; see [Token.Entries].
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"

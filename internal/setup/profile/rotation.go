@@ -39,11 +39,8 @@ type Replacement struct {
 	Replaces []string `json:"replaces"`
 }
 
-// ReadReplacement reads the new CA certificates and root token that a member has saved after a key rotation. dir is the member's
-// settings directory.
-//
-// Pass the CAs that are trusted so far. r.Authorities contains these CAs, plus the new ones, minus those that the rotation has
-// replaced. ok is true if the rotation has replaced any of them.
+// ReadReplacement reads the new CAs and root token that a key rotation has saved. Pass the member's settings directory and the CAs that
+// the client trusts. ok reports whether the rotation affects any of these CAs.
 func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
@@ -55,6 +52,7 @@ func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	}
 	current, err := certs.ParseCertificates(r.Authorities)
 	had, _ := certs.ParseCertificates(authorities) // an invalid text has no authorities to replace, so ok is false
+	// The client keeps trusting the CAs that have nothing to do with the key rotation.
 	others := slices.DeleteFunc(slices.Clone(had), func(c *x509.Certificate) bool {
 		return slices.Contains(r.Replaces, certs.PinOf(c).String())
 	})

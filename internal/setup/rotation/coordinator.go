@@ -150,11 +150,7 @@ func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members [
 	return members, nil
 }
 
-// ask fetches the key rotation status of the member p, and stores it in p. It tries all of p's addresses, and remembers one that
-// responds.
-//
-// New secrets are later sent only to that address. p's other addresses may now belong to a different machine that still knows the old
-// cluster secret.
+// ask fetches a member's key rotation status, and stores it in p.
 func (s *service) ask(ctx context.Context, p *participant) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -180,6 +176,8 @@ func (s *service) ask(ctx context.Context, p *participant) error {
 	if at < 0 {
 		return fmt.Errorf("does not respond: %w", append(errs, errors.New("it has no peer address"))[0])
 	}
+	// Remember which address has responded, and send new secrets only there. The member's other addresses may by now belong to a
+	// different machine that knows the old cluster secret.
 	*p = tries[at]
 	if p.report.Unsettled != "" {
 		return errors.New(p.report.Unsettled)
@@ -214,8 +212,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// Sending the new cryptographic keys has failed. The sender is known to be reachable, so the error lists the receivers as
-			// the failed members. The user may then be advised to exclude them from the key rotation.
+			// The member that sends the keys has just responded, so blame the receivers. The operator can then exclude them from the
+			// key rotation.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))

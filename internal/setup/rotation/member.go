@@ -19,9 +19,9 @@ import (
 // Config describes the keys of a member.
 type Config struct {
 	Cluster, Name string
-	// Files manages the files with the member's cryptographic keys. It is nil if the member cannot rotate these keys. Refusal then
-	// gives the reason, and SecretFile and AuthorityDir contain the configured key paths, if any.
-	Files                             *Files
+	// Files manages the member's cryptographic keys. It is nil if the member cannot rotate them.
+	Files *Files
+	// These fields apply if Files is nil. They say why the keys cannot be rotated, and where they are stored.
 	Refusal, SecretFile, AuthorityDir string
 	// Certificate returns the TLS certificate chain that the member presents to clients. The field is nil if the member has no
 	// certificate authority.

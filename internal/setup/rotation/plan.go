@@ -81,9 +81,10 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	for i := range members {
 		lowest, highest = min(lowest, members[i].phaseIn(d.version)), max(highest, members[i].phaseIn(d.version))
 	}
-	// In an emergency rotation (--now), only current members may know the new cryptographic keys. If the member list has changed since
-	// these keys were distributed, a former member may know them. They then count as exposed.
+	// Check whether an emergency rotation (--now) is in progress.
 	d.now = d.version.Now && lowest < checked
+	// If the member list has changed since the new keys were sent, a former member may know them. An emergency rotation must not use
+	// such keys.
 	exposed := d.now && d.version.Recipients != recipients(members)
 	switch none := d.version == (version{}); {
 	case r.Start && (none || lowest == checked || exposed || r.Now && !d.now):
@@ -99,8 +100,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old tokens first, and only then retire the old certificate authority. In an emergency key rotation, retiring the
-	// authority allows machines to join again. Old join tokens must be invalid by then.
+	// Revoke the old join tokens before retiring the old CA. An emergency key rotation blocks joins only until the CA is retired, so a
+	// stolen join token would then work again.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {
@@ -136,8 +137,8 @@ func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
 	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool { return machine == "" || t.MachineName() != machine })
 }
 
-// strangers returns the names of members whose machines have no root token. Such a machine may have been removed, which revokes its
-// token. It can still rejoin, because it knows the cluster secret.
+// strangers returns the members that may have been removed and have then rejoined with the cluster secret. It recognizes them by their
+// missing root tokens, which a removal revokes.
 func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
 	seen := map[string]int{}
 	for _, p := range members {

@@ -28,8 +28,7 @@ func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte
 	return all
 }
 
-// retire records in the cluster that old cluster secrets and certificate authorities must never be used again. The parameter "former"
-// lists their fingerprints. Those that are still in use are skipped.
+// retire tells the cluster never to use the secrets and CAs with the given fingerprints again. It skips those that are still in use.
 func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, current *state) error {
 	inUse := Fingerprints(current.Secrets, current.Authority.Authorities)
 	former = slices.DeleteFunc(former, func(key [sha256.Size]byte) bool { return slices.Contains(inUse, key) })
@@ -80,11 +79,10 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	return nil
 }
 
-// replaceOldTokens handles a recovery from data that is older than the last key rotation. Such data contains tokens that the rotation
-// had revoked. The method replaces this member's root token again, and revokes the join tokens and the tokens of removed machines.
+// replaceOldTokens repeats the token changes of the last key rotation. This is needed after a recovery from older data, which brings
+// revoked tokens back.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
-	// keys.Replaced lists not only the old tokens to revoke, but also this member's current root token. Compute the current token's ID,
-	// so that the code below can spare it.
+	// This member's current root token must not be revoked, although keys.Replaced lists it along with the old ones.
 	current, invalid := kv.ParseSecretToken(keys.Token)
 	if keys.Phase != checked || invalid != nil {
 		return nil

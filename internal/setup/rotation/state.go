@@ -48,9 +48,9 @@ type version struct {
 	Recipients string `json:"recipients,omitempty"`
 }
 
-// compare orders key rotations from oldest to newest. Two concurrent commands can create rotations with the same number. An emergency
-// rotation (the field Now) then counts as newer. If that does not decide, the IDs of the certificate authorities are compared.
+// compare orders key rotations from oldest to newest.
 func (v version) compare(o version) int {
+	// Rotations that were started concurrently can have the same number. An emergency rotation wins such a tie.
 	if v.Number == o.Number && v.Now != o.Now {
 		if v.Now {
 			return 1
@@ -105,16 +105,16 @@ type state struct {
 	// field Token, as soon as the cluster has stored the new token.
 	NextToken string `json:"next_token"`
 	Token     string `json:"token,omitempty"`
-	// Replaced identifies the root tokens and CA certificates to update in this machine's client profiles. It contains the hashes of
-	// both the old and the current ones. A matching token or certificate in a profile is replaced by the current one.
+	// Replaced contains the hashes of this machine's past and current root tokens and CAs. A client profile that uses any of them is
+	// updated to the current ones.
 	Replaced []string `json:"replaced"`
 	// Retired contains the old cluster secrets. The last step of the key rotation uses them to verify that the other members now reject
 	// them.
 	Retired []string `json:"retired,omitempty"`
 }
 
-// accept returns a copy of s in the first phase of a key rotation. In this phase, the member trusts both the old and the new cluster
-// secret and certificate authority. token is the future root token of the machine.
+// accept starts a key rotation: the returned state trusts the new cluster secret and CA, as well as the old ones. The given token will
+// become this machine's root token.
 func (s state) accept(keys newKeys, token string) (state, error) {
 	switch order := keys.Version.compare(s.Next.Version); {
 	case order == 0:

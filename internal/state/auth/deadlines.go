@@ -9,11 +9,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Deadline returns the wall-clock time at which an access token expires, in Unix milliseconds. The argument is the token's
-// [kv.TokenID.Mark]. The result is 0 for a token without a TTL, and below feature level 4.
+// Deadline returns when the access token with the given [kv.TokenID.Mark] expires, in Unix milliseconds. It returns 0 for a token
+// without a TTL, and below feature level 4.
 //
-// The deadline can pass even while the cluster is stopped. Each member checks it with its own clock. A wrong clock can make a member
-// reject the token, but never delete it.
+// Each member compares the deadline with its own clock. That clock may be wrong, so the member only rejects the token and does not
+// delete it.
 func (t *Tables) Deadline(mark uint64) int64 {
 	if t.accessTokens.nextExpiry != math.MaxInt64 {
 		if a := t.accessTokenByMark(mark); a != nil {
@@ -23,8 +23,8 @@ func (t *Tables) Deadline(mark uint64) int64 {
 	return 0
 }
 
-// WithDeadlines returns tables in which each access token with a TTL has a wall-clock deadline, or t itself if no deadline is missing.
-// The arguments are the current cluster time (now) and the current wall-clock time (wall).
+// WithDeadlines returns tables in which every access token with a TTL also has a wall-clock deadline. It returns t itself if no
+// deadline is missing.
 func (t *Tables) WithDeadlines(now kv.Time, wall int64) *Tables {
 	if !t.accessTokens.undated || wall == 0 {
 		return t

@@ -37,8 +37,8 @@ func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	return rules
 }
 
-// userOfRules returns an unnamed user with the combined roles of the given login rules. The rules are identified by serial numbers. If
-// a rule was deleted or has a new serial number, its logins are no longer valid, and the result is nil.
+// userOfRules returns an unnamed user that has the roles of all the given login rules. It returns nil if one of the rules is no longer
+// valid.
 func (t *Tables) userOfRules(set ruleSet) *user {
 	if len(t.rules) == 0 {
 		return nil
@@ -82,8 +82,7 @@ func (t *Tables) ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDeci
 	return t.explain(t.userOfRules(ruleSetOf(serials)), nil, q)
 }
 
-// LogIn adds the external login l to logins, or renews it. The login lasts for the shortest TTL among the rules that it has matched.
-// now is the current cluster time, and wall is the current wall-clock time.
+// LogIn stores or renews the login of a client that has presented a JWT from an external issuer.
 func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall int64) error {
 	token := LoginToken{ID: l.Token, User: l.Name, rules: ruleSetOf(l.Rules), TTL: math.MaxInt64}
 	rules := t.resolve(token.rules)

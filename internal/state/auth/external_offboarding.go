@@ -70,8 +70,8 @@ func (s *Subject) ruleNames() (names []string) {
 	return names
 }
 
-// Identities returns the JWT identities that match the name who; see [trust.Selects]. It finds only identities that appear in t or in a
-// current login. A mistyped name thus finds nothing, so that revoking it is not reported as a success.
+// Identities returns the known JWT identities that match a name; see [trust.Selects]. An unknown name matches nothing, so that the
+// operator notices a typo.
 func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	add := func(names ...string) {
 		for _, name := range names {
@@ -130,11 +130,11 @@ func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	return steps
 }
 
-// externalNames returns the OpenID Connect login names of o.Who, the person whose access is being revoked. If o.Who is an email
-// address, the result also contains "oidc:: <EMAIL>", a login name without issuer and subject.
+// externalNames returns the OpenID Connect login names of the person whose access is being revoked.
 func (o *Offboarding) externalNames() []string {
 	names := slices.Clone(o.Identities)
 	if strings.Contains(o.Who, "@") {
+		// o.Who is an email address. Turn it into a login name without an issuer or a subject.
 		names = append(names, trust.Name("", "", o.Who, "", ""))
 	}
 	for _, identity := range o.Identities {
@@ -145,8 +145,8 @@ func (o *Offboarding) externalNames() []string {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// conditionFor checks whether the login rule r names one of the given JWT identities, by subject or email address. It returns the
-// matching condition, such as "sub=alice", or "".
+// conditionFor returns the condition of a login rule that names one of the given people, such as "sub=alice". It returns "" if there is
+// none.
 func conditionFor(r *rule, names []string) string {
 	for _, condition := range r.Claims {
 		_, value, _ := strings.Cut(condition, "=")

@@ -150,10 +150,10 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 	return &next, err
 }
 
-// acceptsSameJWTs reports whether two JWT issuers are duplicates. Their fields URL, Audience and Browser must be equal, and so must
-// either Keys or KeysURL. Two empty KeysURLs are equal too: both mean the Kubernetes API server.
+// acceptsSameJWTs reports whether two JWT issuers are duplicates of each other.
 func (i *issuer) acceptsSameJWTs(other *issuer) bool {
 	sameClaims := i.URL == other.URL && i.Audience == other.Audience
+	// An empty KeysURL means the Kubernetes API server, so two empty URLs also refer to the same keys.
 	sameKeys := i.KeysURL == other.KeysURL || i.Keys == other.Keys
 	return sameClaims && sameKeys && i.Browser == other.Browser
 }
@@ -206,8 +206,7 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		next.Serial = t.nextNumber()
 	}
 	if sameCallers {
-		// Update next.lineage, the list of people and tokens that are responsible for this login rule. The old entries stay. The
-		// current caller is added only if the rule now grants an additional role.
+		// The login rule keeps its recorded creators. The caller becomes one of them only by adding a role to the rule.
 		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
 		if !addsRole {
 			next.lineage = nil

@@ -123,8 +123,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	if a.lineage != nil {
 		return
 	}
-	// The root token of a new machine must get the same lineage (list of creators) as the token with which the machine joined. That
-	// join token is already deleted. So take the lineage from the temporary token that reserves the machine's name during the join.
+	// A new machine's root token inherits its creators from the join token, which is already deleted. The temporary token that reserves
+	// the machine's name still has a copy of them.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage
@@ -151,10 +151,10 @@ func (t *Tables) usersAndTokens() []*user {
 	return all
 }
 
-// AppendRecords appends the data about credentials that exists from feature level 4 on: the lineages of users and access tokens, the
-// wall-clock deadlines of login tokens, and the list of expired access tokens.
-//
-//	records = (n name…)… deadline… n (id name creator deadline)…    per user and token, per login token, expired tokens
+// AppendRecords encodes the credential data that feature level 4 has added, in this order:
+//   - for each user and access token, the number of its creators and their names
+//   - for each login token, its wall-clock deadline
+//   - the number of expired access tokens, and the ID, name, creator and deadline of each
 func (t *Tables) AppendRecords(dst []byte, logins *LoginTokens) []byte {
 	for _, u := range t.usersAndTokens() {
 		dst = binary.AppendUvarint(dst, uint64(len(u.lineage)))

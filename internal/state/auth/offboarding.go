@@ -29,11 +29,11 @@ type Step struct {
 	Token                kv.TokenID
 	// Root is true if the credential has the role root.
 	Root bool
-	// Old is true if the credential is kept because it predates the operator's cutoff time, or was created by a credential that does.
-	// The operator sets such a cutoff to revoke only recently created or changed credentials; see [Offboarding.Changed].
+	// Old is true if the credential is kept because of its age, or the age of the credential that has created it; see
+	// [Offboarding.Changed].
 	Old bool
-	// EndsCaller is true if this step would log the caller out, by deleting a login rule that the caller has used. This caller
-	// therefore cannot complete the offboarding.
+	// EndsCaller is true if this step deletes the login rule that the caller has logged in with. The caller would be logged out before
+	// finishing the remaining steps.
 	EndsCaller bool
 }
 
@@ -52,17 +52,17 @@ type Offboarding struct {
 	Logins *LoginTokens
 	// Identities lists the JWT identities of the person or machine that loses access (Offboarding.Who); see [Tables.Identities].
 	Identities []string
-	// Changed names the credentials and JWT issuers that were created or modified after a time that the operator has chosen. If Changed
-	// is not nil, older credentials are not revoked.
+	// Changed, if not nil, limits the revocation to the named credentials and JWT issuers. They are the ones that were created or
+	// modified since a time that the operator has chosen.
 	//
-	// Changed is ignored for machine tokens, join tokens, and the credentials of [Offboarding.Who].
+	// This limit does not protect machine tokens, join tokens, or the person's own credentials.
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
 
-	// These two sets list the credentials that are not revoked. The set "old" has those without a recent change
-	// ([Offboarding.Changed]). The set "kept" has the explicit exemptions ([Offboarding.Keep]). A credential that was created with a
-	// listed one is not revoked either.
+	// The credentials in these sets stay valid, and so do the credentials that were created with them:
+	//   - "old" holds those that have not changed recently; see [Offboarding.Changed].
+	//   - "kept" holds those that the operator has exempted; see [Offboarding.Keep].
 	old, kept map[string]bool
 	// redirected contains the recently changed JWT issuers and their login rules. An attacker may have changed these issuers to log in
 	// with forged JWTs.
@@ -143,9 +143,7 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	return steps, nil
 }
 
-// oldCredentials maps each token, user and login rule to whether it is old. The set "changed" names the recently created or modified
-// ones, which are not old; see [Offboarding.Changed]. Join tokens and the root tokens of machines never count as old. If the set is
-// nil, so is the result.
+// oldCredentials returns the credentials that may stay valid because they have not changed recently; see [Offboarding.Changed].
 func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	if changed == nil {
 		return nil
@@ -153,8 +151,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// Old credentials are exempt from revocation, but machine tokens and join tokens never count as old. A machine stores its
-		// token's secret, not only a hash, so the token can be stolen at any age.
+		// Age does not make a machine's root token or a join token safe. Machines store their tokens in plain text, so even an old one
+		// may have been stolen recently.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
@@ -167,8 +165,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	return old
 }
 
-// redirected returns the names of the changed or deleted JWT issuers, and of their login rules. An attacker who has changed an issuer
-// could have forged logins for these rules. The argument is [Offboarding.Changed].
+// redirected returns the JWT issuers that an attacker may have tampered with, and their login rules. Every issuer in
+// [Offboarding.Changed] is suspect, even a deleted one.
 func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	names := map[string]bool{}
 	for name := range changed { // the order has no effect
@@ -180,9 +178,8 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	return names
 }
 
-// isRedirected reports whether the named JWT issuer or login rule may be controlled by an attacker. This applies to each issuer whose
-// settings were changed (see o.Changed), and to all rules of that issuer. The changed settings could make the cluster accept forged
-// JWTs.
+// isRedirected reports whether an attacker may have tampered with the named JWT issuer, or with the issuer of the named login rule; see
+// [Tables.redirected].
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
 // keptCredentials returns the credentials that stay valid when a person or machine loses access. These are the existing credentials
@@ -205,10 +202,10 @@ func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides what happens to one credential when a person is offboarded. It returns s with the final Action and Reason. Action is
-// empty if the credential is unrelated to the person.
+// step decides what happens to one credential when a person loses access. The returned Action is empty if the credential is unrelated
+// to that person.
 //
-// "who" lists the person's names. In the chain l, each entry has created the next, and the last entry is the credential.
+// Pass the person's names, and the credential's chain of creators followed by the credential itself.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -225,8 +222,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine):
-				// Keep a credential that comes from a machine that is still a cluster member. The person being offboarded has invited
-				// that machine to the cluster, but does not own the machine's credentials.
+				// The credential belongs to a current cluster member, so keep it. The person who loses access has only invited that
+				// member.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:

@@ -9,10 +9,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// provenance contains the fields of [kv.AccessToken] that exist since feature level 3. Its encoding is separate
-// from that of the tables, and empty if no token has these fields.
+// provenance says where an access token comes from; see [kv.AccessToken]. It was added in feature level 3, so it is encoded separately
+// from the tokens.
 //
-//	provenances = (index-of-token machine creator origin)…
+// For each token that has a provenance, the encoding contains the token's index and these three fields.
 type provenance struct{ machine, creator, origin string }
 
 func (p *provenance) append(dst []byte) []byte {
@@ -57,8 +57,7 @@ func (s *Subject) Origin() string {
 	return cmp.Or(token.MachineName(), token.Origin)
 }
 
-// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token of the machine n.Machine. If n.ID is already a
-// permanent root token without a machine, that token is assigned to n.Machine, and none is created.
+// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token for a member's host.
 func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	validName := n.Machine != "" && checkLabel(n.Machine) == nil
 	permanentRoot := n.Expires == 0 && slices.Contains(n.Roles, kv.RootName)
@@ -70,6 +69,7 @@ func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	if !existsAsRoot || old.machine != "" {
 		return t.CreateAccessToken(n)
 	}
+	// The root token already exists, but belongs to no host yet. Assign it to this one.
 	changed := *old
 	changed.machine = n.Machine
 	return t.replaceAccessToken(old, &changed), nil

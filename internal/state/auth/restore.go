@@ -74,8 +74,8 @@ func (t *Tables) End(e Ending) (*Tables, Ended) {
 	return result, ended
 }
 
-// limitToken updates one access token of a restored backup: it removes the roles and permissions that the token has lost since the backup,
-// according to e. It returns a description of the change. The result keep is false if the whole token must be deleted.
+// limitToken takes away the access that a restored token has lost since the backup. It returns a description of the change, and whether
+// to keep the token at all.
 func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool) {
 	if a.deadline != 0 {
 		if a.deadline <= e.Now {
@@ -168,17 +168,15 @@ func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	})
 }
 
-// commonWith merges a JWT issuer from a backup (i) with a newer version of that issuer. The result has the newer signing keys, and the
-// OAuth scopes that both versions share.
-//
-// If any other setting differs, the result is nil, because neither version can be trusted. An operator may have withdrawn the old
-// settings, or an attacker may have written the new ones.
+// commonWith merges a JWT issuer from a backup with a newer version of that issuer. It returns nil if their settings conflict.
 func (i *issuer) commonWith(later *issuer) *issuer {
 	if later == nil {
 		return nil
 	}
 	common := *later // without the keys that the issuer has withdrawn
 	common.Scopes = i.Scopes
+	// If the settings differ, trust neither version. An operator may have withdrawn the old one, or an attacker may have written the
+	// new one.
 	if !common.SameAs(i.Issuer) {
 		return nil
 	}
@@ -188,16 +186,14 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks lists the access that the given newer tables grant, but t does not. It returns one line of text per affected credential or
-// role.
-//
-// It ignores tokens that have expired at the given wall-clock time. It also ignores the tokens of machines, because a machine gets a
-// new token when it joins.
+// Lacks describes the access that the newer tables grant but t does not, with one line per credential or role. Pass the current time in
+// Unix milliseconds.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
 		name, deadline := cmp.Or(token.Name, token.ID.String()), later.Deadline(token.ID.Mark())
 		switch own := t.findAccessToken(token.ID); {
+		// Ignore expired tokens. Ignore the tokens of machines too, because a machine gets a new one when it joins.
 		case belongsToMachine(&token), deadline != 0 && deadline <= now:
 		case own == nil:
 			add("token", name, "missing")
@@ -242,14 +238,13 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns a copy of t plus the items that only former has, and the names of these items. Items are roles, users, tokens, JWT
-// issuers and login rules.
-//
-// It skips an item that t or any of the tables in seen contains. It also skips revoked tokens and the root tokens of machines.
+// WithUnseen returns a copy of t with the roles, credentials and JWT issuers that only a former cluster had. It also returns their
+// names.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
 	seen = append(slices.Clone(seen), t)
+	// Add only what none of the other tables contains. Anything else either exists already, or may have been deleted on purpose.
 	unseen := func(has func(*Tables) bool) bool { return !slices.ContainsFunc(seen, has) }
 	note := func(kind, name string) { added = append(added, fmt.Sprintf("%s %q", kind, name)) }
 	existing := func(roles []string) []string {

@@ -45,10 +45,8 @@ type Credentials struct {
 	Mark     uint64
 }
 
-// TokenSubject returns the permissions of a client that has sent a token. The caller looks up c.Mark among the login tokens, and passes
-// the result, or nil. If token is nil, TokenSubject looks for an access token instead.
-//
-// As in etcd, a login token survives a change of the auth revision, but not a change of the user's password.
+// TokenSubject returns the permissions of a client that has sent a login token or an access token. Pass the login token that c.Mark
+// identifies, or nil if there is none.
 func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Subject {
 	s := t.Subject(c.Name, c.Revision)
 	if s.tables == nil {
@@ -61,6 +59,7 @@ func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Sub
 	if s.invalidToken {
 		return s
 	}
+	// As in etcd, a login token stays valid when the auth revision changes, but not when the user's password changes.
 	s.revision = token.Revision
 	s.invalidToken = s.user == nil || s.credentialsChanged()
 	if !s.invalidToken {

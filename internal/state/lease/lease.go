@@ -187,11 +187,9 @@ func (t *Table) SetTTL(key []byte, old, expires kv.Time) {
 	}
 }
 
-// Expired appends the leases with deadline <= now to the slice, until the slice has max elements. The second result is true if more
-// leases may have expired.
+// Expired appends the expired leases to the slice, up to a total length of max. It also reports whether there may be more.
 //
-// As a side effect, it updates up to max entries of t.deadlines that renewals have made outdated. This affects only the result of
-// NextDeadline.
+// It modifies the table's index of deadlines, which can change the result of NextDeadline.
 func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more bool) {
 	type indexEntry struct {
 		id       kv.LeaseID
@@ -213,6 +211,7 @@ func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more b
 			leases = append(leases, r.lease(id))
 		}
 	}
+	// Renewed leases are still indexed under their old deadlines. Move them to their new ones.
 	for _, e := range renewed {
 		t.deadlines.remove(t.deadlineEntry(e.deadline, e.id))
 		r, _ := t.leases.Get(e.id)

@@ -235,8 +235,7 @@ func (v View) AuthorizeTxn(t *kv.Txn) error {
 	})
 }
 
-// authorizeLeases returns nil if the caller may read all keys that are now attached to these leases. It uses the permissions from the
-// time when v was opened. If they have changed since then, it returns [kv.ErrAuthOldRevision], as etcd does.
+// authorizeLeases returns nil if the caller may read all keys that are attached to the given leases.
 func (v View) authorizeLeases(leases *lease.Table, ids ...kv.LeaseID) error {
 	if v.caller.IsRoot() {
 		return nil
@@ -248,6 +247,7 @@ func (v View) authorizeLeases(leases *lease.Table, ids ...kv.LeaseID) error {
 			}
 		}
 	}
+	// As in etcd, fail if the permissions have changed since this view was opened.
 	if !v.caller.IsCurrent(v.m.AuthTables()) {
 		return kv.ErrAuthOldRevision
 	}

@@ -8,12 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The operations of an access token command. Only accessTokenCreate has the part in
-// brackets.
+// These constants are the operations of an access token command. In the formats below, each list starts with its length, and only
+// accessTokenCreate has the part in brackets.
 //
-//	access     = op (1 byte) id (32 bytes) [name ttl n role… n permission…]
-//	machine    = id (32 bytes) name ttl n role… n permission… machine
-//	permission = access (1 byte) key end
+//	kindAccessToken  = operation (1 byte), ID (32 bytes), [name, TTL, list of roles, list of permissions]
+//	kindMachineToken = ID (32 bytes), name, TTL, list of roles, list of permissions, machine name
+//	permission       = access type (1 byte), key, range end
 const (
 	accessTokenCreate = iota + 1
 	accessTokenRevoke

@@ -32,8 +32,8 @@ const (
 // caller nor an author.
 var embeddedAuthor = appendAuthor(nil, &kv.Author{Interface: kv.InterfaceEmbedded})
 
-// AppendAuthor adds the author a, which can be nil, to the encoded command cmd. Call it after [AppendCaller].
-// It does nothing if the journal would not store the author. It shortens fields that are too long.
+// AppendAuthor adds details about the sender to an encoded command, if the change history needs them. Call it after [AppendCaller].
+// Fields that are too long are truncated.
 func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
 	if a == nil {
 		return cmd
@@ -50,8 +50,7 @@ func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
 	return appendAuthorTrailer(cmd, a)
 }
 
-// AppendMembersAuthor records in an encoded membership change who has requested it. It appends the authenticated caller c, like
-// [AppendMembersCaller]. If the change history is enabled, it also appends the [kv.Author] that the history will show.
+// AppendMembersAuthor is like [AppendMembersCaller], but also appends the details about the sender that the change history shows.
 func (m *Machine) AppendMembersAuthor(context []byte, c *kv.Caller, a *kv.Author) []byte {
 	flagAt := len(context)
 	context = AppendMembersCaller(context, c)

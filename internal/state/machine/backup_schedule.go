@@ -34,10 +34,10 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
-// ExtendBackupRetention makes the restored backup schedule keep backups at least as long as the newer schedule "later" does. A restore
-// could otherwise shorten the retention. The encryption keys of "later" are not copied, because an attacker may have set them.
+// ExtendBackupRetention keeps a restore from shortening how long backups are kept. Pass the newest known backup schedule.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
+		// Copy only the retention from the newer schedule. An attacker may have set its encryption keys.
 		c.backups.KeepAtLeast(later)
 		m.setBackupSchedule(&c)
 	}

@@ -14,7 +14,8 @@ var errTokenLimit = kv.Errorf(kv.InvalidArgument, "invalid limit of an access to
 
 // EncodeTokenChange encodes a command that changes the limits of an access token.
 //
-//	limits = id (32 bytes) rate watches leases suspended     each is the byte 0, or the byte 1 and the new value
+// The 32-byte token ID is followed by the fields Rate, Watches, Leases and Suspended. An unchanged field is a 0 byte. A changed field
+// is a 1 byte and the new value.
 func EncodeTokenChange(dst []byte, id kv.TokenID, c kv.TokenChange) []byte {
 	dst = append(append(dst, byte(kindTokenLimits), 0), id[:]...)
 	for _, n := range [...]*int64{c.Rate, c.Watches, c.Leases} {
@@ -121,9 +122,10 @@ func (m *Machine) LeaseCreators() iter.Seq2[string, int64] {
 	return m.shared.leases.Copy().Creators()
 }
 
-// writeCallers writes a section of a snapshot. Creators and their leases are sorted.
-//
-//	callers = protectLeases (1 byte) limits (a string in the format of package auth) n (creator n lease-id…)…
+// writeCallers writes the snapshot section that contains:
+//   - the setting ProtectLeases (1 byte)
+//   - the limits of the access tokens, as encoded by package auth
+//   - a sorted list of lease creators, each with a sorted list of lease IDs
 func (c *stateSnapshot) writeCallers(s *sectionWriter) {
 	s.byte(boolByte(c.config.settings.ProtectLeases))
 	s.bytes(c.access.tables.AppendTokenLimits(nil))

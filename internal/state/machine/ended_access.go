@@ -86,9 +86,8 @@ func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 	}
 }
 
-// EndAccess removes expired and revoked credentials and permissions from a restored backup; see [auth.Tables.End]. It replaces e.Time
-// by the backup's cluster time. It also marks the given cryptographic keys as retired; see [Machine.RetiredKeys]. Call it only between
-// Restore and Bootstrap.
+// EndAccess keeps a restored backup from bringing back credentials that have since expired or been revoked; see [auth.Tables.End]. Call
+// it only between Restore and Bootstrap.
 func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	e.Time = m.applied.time
 	next, ended := m.DatedAuthTables().End(e)
@@ -105,8 +104,10 @@ func (m *Machine) DatedAuthTables() *auth.Tables {
 	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
 }
 
-// ReplaceAccess replaces the users, roles and tokens with those from another state machine, and ends all logins. The second argument is
-// that machine's cluster time, which is needed to convert expiry times. Call it only after Restore and before Bootstrap.
+// ReplaceAccess takes over the users, roles and tokens of another state machine, and ends all logins. Call it only between Restore and
+// Bootstrap.
+//
+// Pass the time on the other state machine's clock, so that the tokens keep their remaining lifetimes.
 func (m *Machine) ReplaceAccess(tables *auth.Tables, at kv.Time) {
 	m.access.set(tables.Shifted(m.applied.time-at), auth.NewLoginTokens())
 }

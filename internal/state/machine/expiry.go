@@ -46,10 +46,8 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota returns only the keys with a quota if keys[0] has one, and otherwise only the keys without a quota.
-//
-// One expiry command must not mix the two groups, because each has its own disk budget in the change history. A mixed command would be
-// charged entirely to the keys without a quota.
+// selectByQuota picks the keys for one expiry command, so that either all or none of them are under a quota. The change history has a
+// separate disk budget for keys under a quota, and can charge a command to only one budget.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil
@@ -114,20 +112,16 @@ func (m *Machine) TimeCommand(term kv.Term, since kv.Time) []byte {
 	return EncodeExpire(nil, term, nil, nil)
 }
 
-// These constants say how often the leader writes the cluster time to the log if only access tokens can expire. The interval is 1/64 of
-// the time until the next token expires, and at most one hour.
-//
-// A new leader continues from the last logged time. So a leader change delays a token's expiry by at most one interval.
+// While access tokens wait to expire, the leader regularly writes its time to the Raft log; see [publishedAccess.timeCommandDue]. The
+// interval is 1/64 of the time until the next expiry, and at most one hour.
 const (
 	timeCommandFraction    = 64
 	maxTimeCommandInterval = kv.Time(time.Hour / time.Millisecond)
 )
 
-// timeCommandDue reports whether the leader should write the cluster time to the Raft log again; see [Machine.TimeCommand]. "last" is
-// the time most recently written.
+// timeCommandDue reports whether the leader should write its time to the Raft log again; see [Machine.TimeCommand].
 //
-// A new leader resumes the cluster clock from that time. Without regular writes, a leader change would delay the expiry of access
-// tokens.
+// A new leader resumes the clock from the last logged time. If that time were old, access tokens would expire late.
 func (a *publishedAccess) timeCommandDue(last, now kv.Time) bool {
 	next := a.tables.NextExpiry()
 	return next != math.MaxInt64 && now-last >= min((next-last)/timeCommandFraction, maxTimeCommandInterval)

@@ -11,12 +11,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The commands of the history need feature level 2:
+// These flags say which optional settings a command from [EncodeHistory] contains. That command and the purge command need feature
+// level 2. Their formats are:
 //
-//	history = wall bits [enabled (1 byte)] [maxAge] [maxBytes] n prefix… n prefix…     removed, then added prefixes
-//	purge   = key end
+//	history = time, flags, [enabled (1 byte)], [maxAge], [maxBytes], list of removed prefixes, list of added prefixes
+//	purge   = key, range end
 //
-// wall is the time of the proposer. It is used if no entry has had a wall-clock time yet.
+// The time is the sender's wall-clock time. It is used only if no log entry has provided one yet.
 const (
 	historyEnabled = 1 << iota
 	historyMaxAge
@@ -50,12 +51,11 @@ type History struct {
 	Quotas []QuotaPeriod
 }
 
-// Loss describes a period whose writes a disaster recovery may have lost, because only the removed members had them.
-//
-// Loss.After is the last revision before the recovery. Loss.Next is the revision that follows the recovery; it can be the same. The
-// period lasts from Loss.Since to Loss.Until, in wall-clock milliseconds.
+// Loss describes a period whose writes may have been lost in a disaster recovery, because only the removed members had them.
 type Loss struct {
-	After, Next  kv.Revision
+	// The recovery has moved the store from revision Loss.After to revision Loss.Next. The two can be equal.
+	After, Next kv.Revision
+	// These fields are the start and the end of the period, in Unix milliseconds.
 	Since, Until int64
 }
 
@@ -74,10 +74,10 @@ const (
 	maxPurgeBytes = 1 << 20
 )
 
-// PurgesAfter returns the purge commands that the caller must still execute. The argument is how many it has executed so far.
+// PurgesAfter returns the purges that remain to be done, given how many are done already.
 //
-// The second result is false if the list is incomplete, because h keeps only recent purges. The caller must then discard all journal
-// records up to the revision h.Forgotten.
+// It returns false if some of them are too old to be remembered. The caller must then discard the whole history up to revision
+// h.Forgotten.
 func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	if count >= h.PurgeCount {
 		return nil, true
@@ -127,9 +127,10 @@ func (m *Machine) restartHistory() {
 	}
 }
 
-// RecordLoss notes in the history that a disaster recovery may have lost the writes after the last applied entry; see [Loss]. The
-// arguments are the revision and the time at which the recovered cluster continues. Call RecordLoss before removing the other members,
-// and before [Machine.AdvanceRevision].
+// RecordLoss notes in the change history that a disaster recovery may have lost recent writes; see [Loss]. Pass the revision at which
+// the cluster will continue.
+//
+// Call it before removing the other members, and before [Machine.AdvanceRevision].
 func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	h := *m.History()
 	if !h.Enabled {

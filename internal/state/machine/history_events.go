@@ -22,8 +22,7 @@ const (
 	Busy
 	// Admin contains the administrative changes.
 	Admin
-	// QuotaMain and QuotaBusy replace the classes Main and Busy for a revision in which every changed key is under a quota. QuotaMain
-	// is for ordinary changes, and QuotaBusy for frequent ones, such as heartbeats.
+	// QuotaMain and QuotaBusy are like [Main] and [Busy], but for revisions that change only keys with a quota.
 	QuotaMain
 	QuotaBusy
 	SeriesCount
@@ -71,9 +70,10 @@ type Event struct {
 	Admin []byte
 }
 
-// The format of the events in memory. The time and the author are omitted if they equal those of the previous event.
+// These masks divide the first byte of an encoded history event into its [Series] and two flags. The flags say whether timestamps and a
+// sender follow. If not, those of the previous event apply.
 //
-//	event = series and flags (1 byte) [wall time] [author] [admin]
+// An [Admin] event ends with a description of the change.
 const (
 	eventSeries = 7
 	eventTime   = 1 << 3
@@ -86,8 +86,8 @@ const (
 	// ignoredStep keeps history timestamps from going backwards. If the wall clock jumps back by less than this many milliseconds, the
 	// previous timestamp is reused. Larger jumps are accepted, so that the timestamps recover after a clock was far ahead.
 	ignoredStep = 60_000
-	// busyVersion is the number of writes after which a key counts as frequently written. The history stores further puts of this key
-	// apart from ordinary changes; see [Busy]. This rule catches heartbeat keys that have no TTL or lease, such as those of Kubernetes.
+	// busyVersion is the number of writes after which the change history treats a key as a heartbeat; see [Busy]. Some heartbeat keys,
+	// such as those of Kubernetes, have no TTL or lease by which to recognize them.
 	busyVersion = 1000
 )
 
@@ -99,8 +99,7 @@ type recorder struct {
 
 	// enabled is a copy of History.Enabled.
 	enabled bool
-	// These fields describe who sent the command that is being applied. "user" is the caller's name. "trailer" is the encoded
-	// [kv.Author] from the end of the command.
+	// These fields tell the change history who has sent the current command. They hold the user name and the encoded [kv.Author].
 	user, trailer []byte
 	// shownUser is the caller's name in the form that the journal stores; see [trust.UserName]. The replicated state does not depend on it.
 	shownUser []byte
@@ -109,8 +108,8 @@ type recorder struct {
 
 	// pending contains the journal events that have not been passed to the [Feed] yet.
 	pending Batch
-	// lastAuthor is the encoded author of the newest pending journal event. nextAuthor is the buffer in which addEvent encodes the
-	// author of the next event.
+	// These buffers hold the encoded senders of the previous and the next history event. addEvent compares them to avoid repeating the
+	// same sender.
 	lastAuthor, nextAuthor []byte
 }
 
@@ -154,8 +153,8 @@ func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0
 
 func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
-// MayBeBusy reports whether k has a lease or a TTL, or is one of Concord's reserved keys. The history may store the creation and
-// deletion of such keys apart from ordinary changes; see [Busy].
+// MayBeBusy reports whether the key could be a heartbeat or a lock. The change history may file the creation and deletion of such a key
+// under [Busy].
 func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
@@ -217,8 +216,7 @@ func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	return revision
 }
 
-// addEvent queues a journal event for the command that is being applied. The argument is the event's category, such as [Admin]. Each
-// category numbers its events separately.
+// addEvent queues a record of the current command for the change history, in the given category.
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))
@@ -247,8 +245,8 @@ func (m *Machine) flushEvents() {
 	}
 }
 
-// resetEvents sends the current history settings and record sequence numbers to the journal, and starts a new batch of events. Call it
-// after a command or a snapshot has replaced these settings or numbers.
+// resetEvents tells the writer of the change history where to continue. Call it whenever a command or a snapshot replaces the history's
+// settings or record numbers.
 func (m *Machine) resetEvents() {
 	m.recorder.enabled = m.History().Enabled
 	m.feed.add(nil, m.feedPosition())

@@ -20,8 +20,7 @@ const (
 	maxRetainedBytes = 256 << 20
 )
 
-// FeedPosition is a point in a [Feed], the stream of events from which the change history is written. It says which history settings
-// and which store revision were current at that point, and how far the history had advanced.
+// FeedPosition is the state of the change history at one point in a [Feed].
 type FeedPosition struct {
 	History *History
 	// Last contains the marks of the newest records.
@@ -130,8 +129,8 @@ func (b *Batch) canAppend(next *Batch) bool {
 	return consecutive && !full
 }
 
-// retainChanges keeps recent changes readable until the journal has recorded them. It opens a read view of the store for each batch of
-// changes that still waits in the [Feed]. Call it before a compaction or a restore discards old revisions.
+// retainChanges keeps recent revisions readable until they have been written to the change history on disk. Call it before a compaction
+// or a restore discards old revisions.
 func (m *Machine) retainChanges() {
 	m.flushEvents()
 	f := m.feed
@@ -195,10 +194,8 @@ func (f *Feed) Waiting() (batches int, b Backlog) {
 	return len(f.batches), f.backlog
 }
 
-// Take removes and returns the oldest queued batch of events, or nil. The caller must close the batch.
-//
-// Take also returns the position after the batch. If the queue is now empty, it returns the feed's latest position instead, which skips
-// any dropped events.
+// Take removes the oldest batch of events from the queue and returns it, or nil. It also returns the reader's new position. The caller
+// must close the batch.
 func (f *Feed) Take() (*Batch, FeedPosition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -213,6 +210,7 @@ func (f *Feed) Take() (*Batch, FeedPosition) {
 		f.m.storeMu.RUnlock()
 	}
 	if len(f.batches) == 0 {
+		// The queue is now empty, so move the reader past any events that were dropped.
 		return b, f.position
 	}
 	return b, b.After

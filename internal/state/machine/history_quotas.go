@@ -13,8 +13,8 @@ import (
 
 // QuotaPeriod records that a key prefix had a quota from revision After+1 to revision Last.
 //
-// It tells which keys a gap in the change history affects. Changes under a quota are stored separately ([QuotaMain], [QuotaBusy]). If
-// some are missing, only the prefixes that then had a quota and Concord's reserved keys are affected.
+// The change history stores keys with a quota separately; see [QuotaMain]. If it loses some of those records, the periods show which
+// prefixes are affected, besides Concord's reserved keys.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision
@@ -23,13 +23,11 @@ type QuotaPeriod struct {
 const (
 	// ongoing is the value of QuotaPeriod.Last while the quota still exists.
 	ongoing kv.Revision = math.MaxInt64
-	// maxQuotaPeriods is the maximum length of [History.Quotas]. Each entry there is a period in which a key prefix had a quota. If
-	// there are too many, the two oldest finished periods are merged. The merged entry applies to all keys.
+	// maxQuotaPeriods is the maximum length of [History.Quotas]. Beyond it, old entries are merged.
 	maxQuotaPeriods = 2 * kv.MaxQuotas
 )
 
-// currentQuotaPeriods returns the initial value of [History.Quotas]. It contains one open-ended period for each existing quota,
-// starting after the current revision.
+// currentQuotaPeriods returns the initial value of [History.Quotas]: one entry for each quota that exists now.
 func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	for _, prefix := range m.config.Load().quotas.prefixes {
 		all = append(all, QuotaPeriod{Prefix: prefix, After: m.store.Revision(), Last: ongoing})
@@ -59,6 +57,7 @@ func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 		}
 	}
 	if len(h.Quotas) > maxQuotaPeriods && len(ended) > 1 {
+		// Merge the two oldest finished periods into one that covers all keys.
 		first := &h.Quotas[ended[0]]
 		first.Prefix = ""
 		first.Last = max(first.Last, h.Quotas[ended[1]].Last)

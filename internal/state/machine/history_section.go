@@ -12,10 +12,12 @@ const (
 	storedLosses
 )
 
-// append encodes h for a snapshot:
+// append encodes h for a snapshot. Each list starts with its length:
 //
-//	history = bits (1 byte) maxAge maxBytes id start started purgeCount forgotten n prefix… n (key end revision)…
-//	          [n (after next since until)…]
+//	flags (1 byte), MaxAge, MaxBytes, ID, Start, Started, PurgeCount, Forgotten
+//	list of excluded prefixes
+//	list of purges (Key, End, Revision)
+//	list of losses (After, Next, Since, Until), omitted if empty
 func (h *History) append(dst []byte) []byte {
 	dst = append(dst, boolByte(h.Enabled)*storedEnabled|boolByte(len(h.Losses) > 0)*storedLosses)
 	for _, n := range [...]uint64{

@@ -118,10 +118,10 @@ func (m *Machine) LoginToken(mark uint64) *auth.LoginToken {
 	return m.access.published.Load().tokens.ByMark(mark)
 }
 
-// TokenCaller returns the caller that a login token or access token identifies. "ok" is false if the token is invalid or expired, or
-// its user or password has changed since the login. "renew" is true if a login token has less than half of its TTL left.
+// TokenCaller returns the owner of a login token or access token, if the token is valid. It also reports whether the token is due for
+// renewal.
 //
-// "hour" must be the current [auth.Hour]. It is recorded as the time of an access token's last use.
+// Pass the current [auth.Hour], which is recorded as an access token's last use.
 func (m *Machine) TokenCaller(id kv.TokenID, hour int64) (c kv.Caller, renew, ok bool) {
 	access, now := m.access.published.Load(), kv.Time(m.clusterTime.Load())
 	c, ok = access.tables.UseAccessToken(id, hour)

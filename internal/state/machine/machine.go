@@ -48,15 +48,14 @@ func (o *Options) newStore(maxLoadBytes int64) *mvcc.Store {
 	return mvcc.New(mvcc.Options{Keys: o.ExpectedKeys, TightBytes: o.MemoryLimit * 2 / 3, MaxLoadBytes: maxLoadBytes})
 }
 
-// Position is the position of an entry in the log. The field Now is the cluster time in
-// milliseconds at which the leader proposed the entry; 0 means the time of the previous entry.
-// Wall is the leader's wall-clock time in milliseconds since 1970, or 0.
-//
-// Position is a type alias, so that other packages can declare an interface with [Machine.Apply]
-// without importing this package.
+// Position identifies a log entry and says when it was proposed. It is an alias, so that other packages can use the same type without
+// importing this one.
 type Position = struct {
 	Index, Term uint64
-	Now, Wall   int64
+	// Both timestamps are in milliseconds:
+	//   - Now is from the cluster's monotonic clock. 0 means the same time as the previous entry.
+	//   - Wall is the leader's Unix time, or 0 if unknown.
+	Now, Wall int64
 }
 
 // appliedState contains the values that change with every applied entry.
@@ -89,8 +88,7 @@ type Machine struct {
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
-	// unwrittenPrefix detects the first put of a key under Options.Prefix. It starts as that prefix. The first such put sets it to ""
-	// and closes the channel of [Machine.PrefixWritten].
+	// unwrittenPrefix equals Options.Prefix until a key with that prefix is put, and is empty afterwards; see [Machine.PrefixWritten].
 	unwrittenPrefix string
 
 	// storeMu guards store and storeReplaced, because Restore replaces them. The
@@ -202,11 +200,10 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	m.publish()
 }
 
-// AdvanceRevision jumps to the revision rev and compacts all earlier ones; see [mvcc.Store.AdvanceRevision]. Call it only after
+// AdvanceRevision jumps to the given revision and compacts all earlier ones; see [mvcc.Store.AdvanceRevision]. Call it only after
 // Restore.
 //
-// The jump leaves a gap in the journal, the change history on disk. The caller must either record this gap first, with
-// [Machine.RecordLoss], or restart the journal afterwards, with [Machine.Bootstrap].
+// The change history must learn about the skipped revisions: call [Machine.RecordLoss] before, or [Machine.Bootstrap] after.
 func (m *Machine) AdvanceRevision(rev kv.Revision) {
 	m.retainChanges()
 	m.store.AdvanceRevision(rev)
@@ -272,8 +269,7 @@ func putKey(command []byte) []byte {
 	return command[header:][:keyLength]
 }
 
-// advance prepares the state machine for the next log entry. It updates the index, the term and the cluster time. It then removes what
-// has expired: access tokens, stored results of requests, and large values that were being sent in pieces.
+// advance moves the state machine to the index, term and time of the next log entry, before that entry is applied.
 func (m *Machine) advance(at Position) {
 	index := kv.Index(at.Index)
 	term := kv.Term(at.Term)

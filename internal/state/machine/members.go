@@ -17,8 +17,10 @@ type MemberOp uint8
 const (
 	// AddMember adds a member with a new ID.
 	AddMember MemberOp = iota + 1
-	// PromoteMember makes the learner Member.ID a voter. A learner that an operator has demoted is promoted only if the request also
-	// sets Member.Demoted. A delayed request from the autopilot thus cannot undo the demotion.
+	// PromoteMember makes a learner a voter.
+	//
+	// To undo an operator's demotion, the request must set Member.Demoted. This keeps a delayed automatic promotion from undoing it by
+	// accident.
 	PromoteMember
 	// RemoveMember removes a member. It uses only the field Member.ID. A new member can
 	// never have the ID of a removed one.
@@ -52,12 +54,15 @@ const (
 	maxMemberBytes = 64 << 10 // encoded size of one member
 )
 
-// EncodeMembers encodes the context of a Raft configuration change, for
-// [Machine.ApplyMembers]. Either all changes are applied or none.
+// EncodeMembers encodes membership changes as the context of a Raft ConfChange. [Machine.ApplyMembers] applies either all of them or
+// none.
 //
-//	context = changes [flags (1 byte) [caller trailer] [author trailer]]    see caller.go and author.go
-//	changes = n (op (1 byte) member)…
-//	member  = bits (1 byte) id (8 bytes, little endian) name, n peer, n client addresses [level version] [zone]
+// In this format, brackets mark optional parts, and each list starts with its length:
+//
+//	context = list of changes, [flags (1 byte), [caller], [author]]    see caller.go and author.go
+//	change  = operation (1 byte), member
+//	member  = flags (1 byte), ID (8 bytes, little endian), name, list of peer addresses, list of client addresses,
+//	          [feature level, version], [zone]
 func EncodeMembers(dst []byte, changes ...MemberChange) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(changes)))
 	for i := range changes {

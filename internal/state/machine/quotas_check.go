@@ -20,8 +20,8 @@ func weightOf(r *mvcc.Record) weight {
 	return weight{size: int64(len(r.Key) + len(r.Value)), lease: r.Lease}
 }
 
-// Each queue worker holds a lock key while it waits for a job. These keys do not count towards a quota, because they could fill it and
-// block new jobs. maxIdleBytes limits their total size instead, per key prefix with a quota.
+// maxIdleBytes limits the total size of the lock keys that idle queue workers hold under one quota's prefix. If these keys counted
+// towards the quota itself, they could leave no room for new jobs.
 const maxIdleBytes = 128 << 10
 
 // isIdleWorker reports whether key is a lock key of an idle queue worker. The idle workers of a queue wait for a common lock, and each
@@ -69,12 +69,11 @@ type Allowance uint8
 const (
 	// WithinQuota is the allowance of ordinary writes.
 	WithinQuota Allowance = iota
-	// StoresReason lets a queue worker exceed a quota to store the error text of a failed job. The text is stored only while the usage
-	// stays within twice the quota. If the usage was already above the quota when the quota was set, the limit is twice that usage.
+	// StoresReason lets a queue worker exceed a quota to save the error text of a failed job. Usage may grow to about twice the quota;
+	// see [quotaUse.exceeds].
 	StoresReason
-	// WorksOnJob lets a queue worker exceed a quota, so that it can still process jobs. A worker locks a job by writing a key, which
-	// can be as large as the job. Usage may grow to 3 * max(quota, usage when the quota was set), plus claimKeys keys and claimBytes
-	// bytes for the locks of running jobs.
+	// WorksOnJob lets a queue worker exceed a quota to process a job. Usage may grow to about three times the quota, because a job's
+	// lock key can be as large as the job; see [quotaUse.exceeds].
 	WorksOnJob
 	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
 	// results of health checks.
