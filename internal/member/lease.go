@@ -16,9 +16,8 @@ import (
 const leaseBytes = 256
 
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
-	// At the memory limit, let the workers of a job queue still get leases, from the memory reserve. Workers need a lease to finish
-	// jobs, and finishing jobs frees memory; see [Node.jobMemory]. A client that chooses its own lease ID (g.ID != 0) counts as a
-	// worker, because few other clients do so.
+	// Queue workers get leases even at the memory limit, because finishing jobs frees memory. They are recognized by choosing their own
+	// lease ID, which few other clients do.
 	return n.grant(ctx, g, func(size int64) bool { return g.ID != 0 && n.memory.Borrow(size) })
 }
 

@@ -34,8 +34,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		// Repeat the "memory full" message in every iteration, because the other members may have ignored the earlier ones. A member
-		// ignores the message while it believes that a majority of the voters has free memory.
+		// Keep repeating the "memory full" report. A peer ignores it for as long as that peer believes that a majority has free memory.
 		if next.Full {
 			n.reportMemory(ctx, next)
 		}
@@ -49,9 +48,6 @@ func (n *Node) watchMemory(ctx context.Context) error {
 }
 
 // neededFullVoter returns a voter that is out of memory but needed for a majority, or the zero value.
-//
-// Normally, a member reports only itself. The leader also reports voters that have stopped applying entries. They cannot judge this
-// themselves, because their member list may be outdated.
 func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
 	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
@@ -59,6 +55,7 @@ func (n *Node) neededFullVoter(full bool) memoryReport {
 	case isFullAndNeeded && n.Status().Role != kv.LearnerRole: // older programs would also reject puts for a full learner
 		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
 	case s.NeededPaused != 0:
+		// The leader reports on behalf of a paused voter. That voter's member list may be too old to show that it is needed.
 		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
 	}
 	return memoryReport{}
@@ -79,8 +76,7 @@ func (n *Node) memoryChanged(full bool) {
 	}
 }
 
-// reportMemory tells the other members whether a voter that is needed for a majority is out of memory. Lost messages need no retry. The
-// report is repeated while the problem lasts, and receivers forget it after a few seconds.
+// reportMemory tells the other members whether a voter is out of memory.
 func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 	if n.transport == nil {
 		return
@@ -96,6 +92,7 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 		isReceiver := m.ID != n.id && m.ID != r.Member
 		if isReceiver && addr != "" {
 			group.Go(func() {
+				// A lost message needs no retry. A "memory full" report is repeated regularly, and expires after a few seconds.
 				_ = n.callPeer(ctx, addr, memoryRequest{Memory: r}, new(emptyResponse))
 			})
 		}

@@ -17,11 +17,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Open opens the member that cfg describes. The data directory is locked until the member is closed. If the
-// cluster does not exist yet, Open waits for the other members until ctx ends.
-//
-// Each attempt is a call of openMember. Open makes another attempt if the member needs a new identity, must join
-// instead of forming a cluster, or has got other network addresses while it waited for its cluster.
+// Open opens the member that cfg describes. The data directory is locked until the member is closed. If the cluster does not exist yet,
+// Open waits for the other members until ctx ends.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if env := testhooks.FromContext(ctx); env != nil {
 		files := cfg.Hooks.Files

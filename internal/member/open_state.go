@@ -97,8 +97,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	}
 	n.replayTo = n.replica.Status().Commit
 	n.machine.LimitRestore() // all further snapshots come from a leader
-	// checkJournal detects lost Raft log entries by comparing the log with the journal's files. After a failed check, journal.Close
-	// must not run, because it could change this evidence. So register Close only after the check.
+	// Check for lost log entries before registering journal.Close. Closing the journal could change the files that prove the loss.
 	if err := n.checkJournal(); err != nil {
 		return err
 	}

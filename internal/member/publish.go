@@ -60,8 +60,8 @@ func (n *Node) publishEntry(ctx context.Context) error {
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
 	pauseErr := n.Backups.PauseCopy(ctx)
 	if pauseErr != nil {
-		// This cluster is a clone whose backups could not be paused. Do not publish this member's own peer addresses yet. The next
-		// attempt to pause recognizes the clone only if the member list still has the original cluster's addresses.
+		// This cluster is a clone, and pausing its backups has failed. Keep the old peer addresses for now, because the next attempt
+		// recognizes the clone by them.
 		entry.PeerAddrs = n.listedAddrs(n.id)
 	}
 	return cmp.Or(n.updateEntry(ctx, entry), pauseErr)

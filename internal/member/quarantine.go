@@ -36,8 +36,8 @@ type difference struct {
 	// The quarantine ends when this member's state hash matches the majority's at this log index or a later one. 0 means that no
 	// difference is known.
 	index atomic.Uint64
-	// onlySaved is true if this member refuses to serve clients only because member.json had the flag DataMismatch at the start. That
-	// flag does not prove that the data is wrong: a conflict with another cluster also sets it.
+	// onlySaved is true if the only reason for this member's quarantine is the DataMismatch flag in member.json. The data may still be
+	// correct, because a conflict with another cluster sets that flag too.
 	onlySaved atomic.Bool
 
 	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
@@ -45,13 +45,12 @@ type difference struct {
 	found    chan struct{} // wakes watchAlarms
 }
 
-// loadDifference restores the quarantine after a restart. saved is true if member.json says that this member's data has diverged. The
-// alarm for this is not enough, because it may be applied late or never.
-//
-// Any entry now in the log may be the cause. So the quarantine ends only if the state hashes match after all these entries.
+// loadDifference restores this member's quarantine after a restart. Pass true if member.json says that the member's data has diverged.
 func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
+	// Do not wait for the data mismatch alarm. This member may apply it late or never.
 	if saved {
+		// Any entry in the log may have caused the mismatch, so the state hashes must match after the last one.
 		n.service.difference.index.Store(n.wal.LastIndex())
 	}
 	n.updateQuarantine()
@@ -129,8 +128,7 @@ func (n *Node) updateQuarantine() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lostWrites := n.hasLostWrites()
-	// Check for fresh evidence that this member's data differs from the majority's. A mismatch that was only saved in member.json
-	// before the last restart does not count as confirmed.
+	// Look for evidence, found since this process started, that this member's data differs from the majority's.
 	confirmed := d.reported || lostWrites || n.hasMismatchAlarm()
 	quarantined := n.service.quarantined.Load()
 	wasConfirmed := quarantined && !d.onlySaved.Load()
@@ -188,9 +186,7 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 	}
 }
 
-// endDifferenceAfterMatch ends the quarantine of this member as soon as its state hash matches the majority's again. The member
-// compares the hashes itself, because a new leader may not know about the quarantine. A new leader learns of it only through a
-// committed alarm.
+// endDifferenceAfterMatch ends the quarantine of this member as soon as its state hash matches the majority's again.
 func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
 	d := &n.service.difference
 	var index uint64
@@ -198,6 +194,7 @@ func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
 		index = d.index.Load()
 		return kv.Index(min(index, n.wal.LastIndex())) // a leader may have removed uncommitted entries
 	}
+	// Do not leave the comparison to the leader. A new leader may not know that this member is quarantined.
 	if !consistency.AwaitMatch(ctx, comparedCluster{Node: n}, n.id, from, n.cfg.ElectionTimeout) {
 		return
 	}

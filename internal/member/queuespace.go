@@ -13,14 +13,12 @@ const (
 	// jobOverhead is the number of bytes that a transaction may add to a queue job, to store the worker's name and why the job has
 	// failed.
 	jobOverhead = 4 << 10
-	// jobKeyCopies is the assumed number of keys in a queue worker's transaction, for estimating its size. The estimate gives each key
-	// the length of the key that claims the job.
+	// jobKeyCopies is how many keys a queue worker's transaction is assumed to contain when its size is estimated.
 	jobKeyCopies = 16
 )
 
-// jobMemory checks whether t claims, delays or moves an existing job of a coord.Queue. If so, it returns true, and the bytes of memory
-// that t needs until the next compaction. A member accepts such transactions even at its memory limit, so that workers can still empty
-// the queue.
+// jobMemory reports whether the transaction claims, delays or moves an existing job of a coord.Queue. If so, it also returns how many
+// bytes of memory the transaction needs.
 func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	comparesClaim := len(t.Compare) > 0 && bytes.Contains(t.Compare[0].Key, []byte(queuekey.Claims))
 	if !comparesClaim || hasPut(&kv.Txn{Success: t.Failure}) {

@@ -20,10 +20,11 @@ type release string
 
 type releaseKey struct{}
 
-// WithRelease returns a context for [Open] that lets the member connect only to Kubernetes pods in the given DNS domain. An empty
-// domain has no effect. Only the Helm chart needs this, so it is not a public option.
+// WithRelease returns a context for [Open] that restricts the member's peers to Kubernetes pods in the given DNS domain. It exists for
+// the Helm chart. An empty domain has no effect.
 //
-// If a domain is set, register a backup scheduler after Open, unless [Config.OperatorManaged] is true.
+// With a domain, the caller must register a backup scheduler after Open, because a cloned cluster must pause its backups. Members with
+// [Config.OperatorManaged] need no scheduler.
 func WithRelease(ctx context.Context, domain string) context.Context {
 	return context.WithValue(ctx, releaseKey{}, release(domain))
 }
@@ -44,11 +45,10 @@ func (r release) ownAddr(addr string) string {
 // isForeign reports whether addr names a pod of another Helm release than r.
 func (r release) isForeign(addr string) bool { return r.ownAddr(addr) != addr }
 
-// isNewCopy reports whether this cluster was just cloned from the volumes of another Helm release. In a new clone, most voters are
-// still listed with addresses of that release. A few such addresses prove nothing, because one pod can start long after the others.
-//
-// In the chart's "etcd" mode, the result is false, because there are no scheduled backups to pause.
+// isNewCopy reports whether this cluster was just cloned from the volumes of another Helm release, and must pause its scheduled
+// backups.
 func (n *Node) isNewCopy() bool {
+	// With OperatorManaged (the Helm chart's "etcd" mode), there are no scheduled backups to pause.
 	if n.cfg.release == "" || n.cfg.OperatorManaged {
 		return false
 	}
@@ -62,6 +62,8 @@ func (n *Node) isNewCopy() bool {
 			foreign++
 		}
 	}
+	// In a new clone, most voters are still listed with the original cluster's addresses. A minority proves nothing, because one pod
+	// can start long after the others.
 	return foreign > voters/2
 }
 

@@ -45,11 +45,10 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op writes an optional text about a queue job: why the job failed, or its worker's name. The name counts
-// because a failure reason can later replace it.
-//
-// When the queue has reached its quota, workers omit both texts, so that the remaining space is left for finishing jobs.
+// storesReason reports whether op stores why a queue job has failed. This text is optional: a queue that has reached its quota needs
+// the remaining space for finishing jobs.
 func storesReason(op kv.Op) bool {
+	// Storing the worker's name counts too, because a failure reason can later replace the name.
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0
 	hasText := inClaim || withTTL || bytes.HasSuffix(op.Key, []byte(queuekey.Reason))

@@ -21,11 +21,9 @@ var errNoDescriptors = kv.WithNextStep(
 	kv.Errorf(kv.ResourceExhausted, "the process of this member has too many open files, so nothing was written"),
 	"close some files of the process, or raise its limit of open files (ulimit -n, LimitNOFILE)")
 
-// checkSpace rejects a transaction with a put if the disk is full or the memory limit is reached. Deletes, compaction and lease expiry
-// still work, because the log reserves disk space for them.
-//
-// Large values are sent in separate log entries; [Node.beginUpload] checks the memory for those.
+// checkSpace rejects a transaction with a put if the disk is full or the memory limit is reached.
 func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
+	// Deletes still work on a full disk, because the log reserves space for them.
 	if !hasPut(t) {
 		return nil
 	}
@@ -37,6 +35,7 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 			"free some disk space: %w", kv.ErrNoSpace)
 	}
 	return n.admit(size, func() error {
+		// Large values are uploaded separately, and [Node.beginUpload] checks the memory for them.
 		if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
 			return nil
 		}
@@ -48,14 +47,14 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	})
 }
 
-// acceptsWhenFull reports whether to accept t although the member has reached its memory limit. Two kinds of writes can pass. Writes of
-// queue workers pass, so that queues can be emptied. Writes for health checks and service maintenance pass, so that dead service
-// instances stop getting traffic.
+// acceptsWhenFull reports whether to accept a transaction although the member has reached its memory limit.
 func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool {
+	// Queue workers must be able to write, so that they can empty their queues.
 	needed, isJob := n.jobMemory(t, size)
 	if isJob && n.memory.Borrow(needed) {
 		return true
 	}
+	// Accept health check results and maintenance updates, so that dead service instances stop getting traffic.
 	puts := servicekey.ProtectivePuts(t)
 	if len(puts) == 0 {
 		return false
@@ -71,13 +70,12 @@ func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool 
 	return !unbounded && n.memory.FitsState(needed)
 }
 
-// maxMaintenanceBytes applies while the member's memory is full. A client may then still disable a service instance, by writing a value
-// of at most this size. The size leaves room for two texts: why the instance is disabled, and why its health check has failed.
+// maxMaintenanceBytes is the largest value that a client may write to disable a service instance while the memory is full. It is enough
+// for the client's reason and a health check error.
 const maxMaintenanceBytes = 2 << 10
 
-// isBoundedByInstances reports whether a write to the service registry is safe even at the memory limit. It is safe for small keys of
-// which each service instance or member has only a few, such as the health status. Their number is bounded, because no new instances
-// can register at the limit.
+// isBoundedByInstances reports whether the put writes one of the few small keys that each service instance or member has. These keys
+// cannot exhaust the memory, because no new instances can register at the memory limit.
 func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 	kind, ref := servicekey.Parse(string(put.Key))
 	if isCluster(ctx) {

@@ -105,8 +105,7 @@ func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err
 	s.facts.HasLog = true
 
 	s.damageErr = err
-	// Despite its name, MixedFiles stands for all unusable data that peers cannot replace. This includes undecodable state of the
-	// bootstrap protocol, and damaged files of a member without peers.
+	// Despite its name, start.MixedFiles covers any unusable data that cannot be replaced with a copy from the peers.
 	s.facts.Damage = start.MixedFiles
 	if _, damaged := errors.AsType[*damageError](err); damaged {
 		s.facts.Damage = start.DamagedFiles
@@ -143,8 +142,8 @@ func (s *startup) cause(state start.State) error {
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
 	case start.LostEntries:
-		// Use %v instead of %w. An error that wraps ErrLostEntries tells the application to restart the member, and it is not yet known
-		// whether a restart can help. [startup.refusal] decides that later.
+		// Do not wrap ErrLostEntries with %w here, because that would tell the application to restart the member. [startup.refusal]
+		// decides later whether a restart can help.
 		return n.dataLossError(fmt.Errorf("an earlier start has found that the %v, so this member must not vote again", ErrLostEntries))
 	}
 	return s.damageErr

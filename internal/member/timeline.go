@@ -14,9 +14,8 @@ import (
 // maxTimelineTerms is how many Raft terms a [timeline] remembers for mapping past times to revisions.
 const maxTimelineTerms = 64
 
-// timeline answers questions such as "which revision was current five minutes ago?". The timestamps in the Raft log (cluster time) are
-// not enough, because that clock pauses between two Raft terms. A timeline wraps the state machine, and measures these pauses with the
-// local clock.
+// timeline wraps the state machine to answer questions such as "which revision was current five minutes ago?". The clock that stamps
+// log entries stands still between Raft terms, so timeline measures those pauses with the local clock.
 type timeline struct {
 	replica.Machine
 
@@ -41,8 +40,8 @@ type termClock struct {
 	// start is the cluster time, and revision the store revision, just before this member applied its first log entry of this term.
 	start    kv.Time
 	revision kv.Revision
-	// offset is the local time minus the cluster time. It is measured from the timestamps of arriving log entries. Any delay of an
-	// entry makes the measurement too large, so the smallest one is kept.
+	// offset is the local clock minus the timestamp of an arriving log entry. The smallest value seen is kept, because it contains the
+	// least delay.
 	offset   kv.Time
 	measured bool // offset is valid
 }
@@ -119,11 +118,9 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find returns the Raft term and the cluster time at a past moment t, given as for [timeline.revisionAt]. The cluster time pauses
-// between terms, so a moment in a pause maps to the start of the next term.
+// find converts a past moment to a Raft term and a timestamp in the log. [timeline.revisionAt] explains how t specifies the moment.
 //
-// known is false if a pause since t was not measured. The moment then precedes the returned term, and the returned time is a lower
-// bound.
+// The boolean is false if the moment is too old to convert. The returned time is then only a lower bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -135,8 +132,10 @@ func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 		if i == 0 || !term.measured || !l.terms[i-1].measured {
 			return term, t, false
 		}
+		// The log's clock stands still between two terms, so correct t by the length of that pause.
 		t += max(0, term.offset-l.terms[i-1].offset)
 		if t >= term.start {
+			// The moment falls between two terms. Use the start of the later one.
 			return term, term.start, true
 		}
 	}

@@ -138,8 +138,8 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	}
 	measuresResult := t.Reserve != nil && returnsKeys(t)
 	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
-	// Two steps below read keys without checking permissions: measuring the result, and registering service instances. So check the
-	// permissions now. Otherwise, an unauthorized caller could learn something about these keys.
+	// The code below reads keys on behalf of these transactions. Check the permissions first, so that an unauthorized caller learns
+	// nothing about the keys.
 	if measuresResult || registers {
 		if err := n.authorizeEarly(ctx, t); err != nil {
 			return kv.TxnResult{}, err

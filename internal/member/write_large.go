@@ -100,9 +100,8 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 // reserveUpload reserves memory for large values. If the history of old revisions leaves too little
 // free memory, reserveUpload first compacts the history.
 func (n *Node) reserveUpload(ctx context.Context, size int64) error {
-	// Measure the memory that a compaction could free now, not after BeginUpload has failed. Another compaction could free that memory
-	// just after the failure. A later measurement would then find nothing to free, and this function would give up although there is
-	// room.
+	// Measure the reclaimable memory before calling BeginUpload. If it were measured afterwards, a compaction in between could reduce
+	// it to 0, and the upload would be rejected needlessly.
 	retain := n.memory.MinHistory()
 	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
 	err := n.memory.BeginUpload(ctx, size)

@@ -37,16 +37,15 @@ const (
 	mostProbes          = 1024
 )
 
-// maxProbes returns how many health checks may run at once; each needs a file descriptor. Healthy and failing service instances each
-// get this many, so checks that time out cannot delay the checks of healthy instances.
-//
-// The minimum is fewestProbes. The server reserves descriptors for that many checks, so clients cannot use them up.
+// maxProbes returns how many health checks may run at once. The limit applies separately to healthy and to failing service instances,
+// so that checks that time out cannot delay the others.
 func maxProbes() int {
+	// Each check needs a file descriptor. The server always reserves enough of them for fewestProbes checks.
 	return min(max(resources.DescriptorLimit()/descriptorsPerProbe, fewestProbes), mostProbes)
 }
 
-// checker runs the health checks that are assigned to this member. While any health checks exist, it announces itself to the other
-// members with a [servicekey.Checker] key. This key and the keys with its results share one lease.
+// checker runs the health checks that are assigned to this member. It announces itself to the other members by writing a
+// [servicekey.Checker] key. The check results use the same lease as that key, so they expire with it.
 type checker struct {
 	member           Member
 	mirror           *mirror
@@ -170,8 +169,11 @@ func (c *checker) setActive(active bool) {
 	}
 }
 
-// update stops the health checks that have changed or now belong to other members. It returns the checks to start, and the total number
-// of checks in the cluster. The last result says whether this member is registered to run checks; see [servicekey.Checker].
+// update stops the health checks that have changed or now belong to other members. It returns:
+//
+//   - the checks to start,
+//   - the number of checks in the whole cluster, and
+//   - whether this member is registered to run checks; see [servicekey.Checker].
 func (c *checker) update(running map[servicekey.Ref]runningCheck) (start map[servicekey.Ref]kv.KeyValue, checks int, listed bool) {
 	m := c.mirror
 	m.mu.Lock()
@@ -356,9 +358,8 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// A new service instance is marked as down after its first failed check, whereas others need DownAfter failures. downSince
-		// starts the countdown to the instance's removal. Move it DownAfter-1 intervals ahead, so that a new instance is not removed
-		// sooner than others.
+		// A new service instance goes down after one failed check instead of DownAfter. Start its removal countdown that much later, so
+		// that it is not removed sooner than other instances.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}

@@ -86,9 +86,9 @@ func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	return nil
 }
 
-// isRecent reports whether a service instance expired at most expiryWindow ago. It checks both the local clock and the cluster time. By
-// the local clock alone, old expiries would look new when a restarted member replays its log.
+// isRecent reports whether a service instance expired at most expiryWindow ago.
 func (m *mirror) isRecent(e expiry) bool {
+	// Check the age of the revision too. By the local clock, old expiries look new when a restarted member replays its log.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(expiryWindow.Milliseconds()))
 	return time.Since(e.at) <= expiryWindow && e.revision > oldest
 }

@@ -33,8 +33,8 @@ const (
 	// reusePerInstance limits how often the DNS answer of a changing service is rebuilt. An answer with n instances is reused for at
 	// least n*reusePerInstance. Otherwise, a large service with frequent changes would need a new answer for every query.
 	reusePerInstance = 2 * time.Microsecond
-	// retainDelay is how long a member waits for the leader to record a mass failure of service instances; see failureWindow.
-	// Meanwhile, the member's DNS answers keep the instances that it last saw healthy.
+	// When most instances of a service fail at once, DNS answers keep listing them for retainDelay. This gives the leader time to
+	// record that they should stay listed.
 	retainDelay = time.Second
 )
 

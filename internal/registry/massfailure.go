@@ -9,15 +9,14 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// A mass failure begins when more than half of the healthy instances of a service fail within
-// failureWindow. The service must have had at least minInstances healthy instances. The usual cause
-// is a network problem, so the instances probably still work. The leader therefore stores copies of
-// the instances, which clients continue to receive. These copies are the "retained" instances.
+// A mass failure means that more than half of a service's healthy instances fail within failureWindow. The usual cause is a network
+// problem, so the instances probably still work. The leader therefore "retains" them: it keeps them listed for clients.
 const (
+	// minInstances is how many healthy instances a service must have had for a failure to count as a mass failure.
 	minInstances  = 5
 	failureWindow = 10 * time.Second
-	// retainTTL is how long clients still receive the failed instances of a service after most of them have failed at once. It is ten
-	// seconds below the limit of five minutes, because a key can expire late.
+	// retainTTL is how long a service's instances stay listed after most of them have failed at once. The promised maximum is five
+	// minutes; the ten seconds allow for keys that expire late.
 	retainTTL = 5*time.Minute - 10*time.Second
 )
 
@@ -34,8 +33,8 @@ type failures struct {
 	byID  map[string]*failure // the entries of queue whose instances have not recovered
 
 	retained map[string]bool // the IDs of the keys of the kind servicekey.Retained
-	// deregistered contains the service instances that clients have removed on purpose. When many instances fail at once, the registry
-	// saves copies of them to keep them listed. It must delete the copies of the instances in this set.
+	// deregistered contains the service instances that clients have removed on purpose. Unlike failed instances, they must never stay
+	// listed.
 	deregistered map[string]bool
 }
 
@@ -91,8 +90,8 @@ func (s *serviceState) isMassFailure() bool {
 	if failed == 0 {
 		return false
 	}
-	// A mass failure means that failed service instances outnumber healthy ones. Use the healthy count from the time of the last
-	// failure if it is higher than the current one. Otherwise, merely deregistering healthy instances could look like a mass failure.
+	// Ignore any drop in the number of healthy instances since the last failure. Otherwise, deregistering healthy instances could make
+	// it look as if most of the service had failed.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }
@@ -111,8 +110,8 @@ func (m *mirror) forgetOld(s *serviceState) {
 	if !s.isMassFailure() {
 		return
 	}
-	// Check the age of the failures again, now in cluster time. This matters while a restarted member replays its log: by the local
-	// clock, the replayed failures seem to have just happened.
+	// Also check the age of the failures by the timestamps in the log. When a restarted member replays old failures, they look new by
+	// the local clock.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(failureWindow.Milliseconds()))
 	s.failures.forget(func(f *failure) bool { return f.revision <= oldest })
 }
@@ -125,8 +124,8 @@ type retention struct {
 	failed, total int  // the numbers of instances when the mass failure starts
 }
 
-// planRetention keeps the instances of a service visible to clients when most of them fail at once. It returns puts that save a copy of
-// each healthy or recently failed instance. When the copies are no longer needed, it returns deletes instead. The caller holds m.mu.
+// planRetention returns the writes that keep a service's instances listed when most of them fail at once. After the service has
+// recovered, it returns the deletes that clean up. The caller holds m.mu.
 func (m *mirror) planRetention(name string) (r retention) {
 	s := m.services[name]
 	if s == nil {

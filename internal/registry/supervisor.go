@@ -14,10 +14,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// supervisor maintains the service registry on the leader. It writes the health states of service instances, and deletes obsolete keys.
-// It also records crashed instances, and the last healthy instances of a service that has mostly failed.
-//
-// Its progress is not stored, so a new leader examines all keys again.
+// supervisor maintains the service registry on the leader. For example, it records which service instances are healthy or have crashed.
+// It does not save its progress, so a new leader examines all keys again.
 type supervisor struct {
 	member Member
 	mirror *mirror
@@ -102,10 +100,9 @@ func (s *supervisor) step(ctx context.Context) error {
 	return err
 }
 
-// retain handles mass failures, in which most instances of a service fail at once. It stores the service's last healthy instances, so
-// that lookups still return them. It deletes these copies when they are no longer needed. The writes for all services are batched,
-// because one network failure affects many services.
+// retain executes the writes that keep a service's instances listed when most of them fail at once; see planRetention.
 func (s *supervisor) retain(ctx context.Context, retentions map[string]retention) error {
+	// Batch the writes of all services, because one network failure affects many of them.
 	var ops, puts []kv.Op
 	for _, r := range retentions { // the order has no effect
 		if r.starts {

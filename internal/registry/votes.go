@@ -145,13 +145,14 @@ func failingSince(current, next servicekey.HealthValue) int64 {
 	return current.Since
 }
 
-// putHealth returns the operation that stores the health check result of a service instance. It returns nil if the same result is
-// already stored, and was written at the given revision or later. For a disabled instance without a health check, pass a zero result.
+// putHealth returns the operation that stores a service instance's health check result, or nil if the stored result is up to date. For
+// a disabled instance without a health check, pass a zero result.
 func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue, since kv.Revision) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
 	if c.maintenance.ModRevision != 0 {
 		result, put.Lease = result.During(servicekey.ParseMaintenance(c.maintenance.Value)), 0
 	}
+	// A result from before the given revision is outdated, so write it again even if it is unchanged.
 	if c.health.ModRevision >= since && servicekey.ParseHealth(c.health.Value) == result {
 		return nil
 	}

@@ -136,9 +136,8 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// The log does not contain the snapshot's last entry. This is valid only if that entry comes after all committed entries: it needs
-	// a higher index, and at least the same term. Reject any other snapshot, because loading it would undo a disaster recovery and all
-	// later writes.
+	// A snapshot that does not match the log must be newer than all committed entries. Loading an older one would undo a disaster
+	// recovery and all later writes.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
 	}

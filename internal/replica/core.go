@@ -227,8 +227,8 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// The leader limits the number of uncommitted proposals. Stop counting the newly committed ones now, so that the leader's own
-	// commands can use the room. If this were left to [Core.Take], commands from followers could always get the room first.
+	// The leader has a limited number of slots for uncommitted proposals. Free the slots of committed ones now. If this waited until
+	// [Core.Take], commands from followers could take every slot and starve the leader's own.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}

@@ -23,12 +23,10 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 	c.appends[m.GetTo()] = position
 }
 
-// appendAnswered processes a follower's MsgAppResp. The leader remembers the last MsgApp to each follower, so that it does not send the
-// same entries twice; see omitRepeatedEntries.
-//
-// Only an acceptance makes the leader forget that MsgApp. If rejections did too, each repeated rejection would cause a resend.
+// appendAnswered forgets the last MsgApp sent to a follower once the follower has accepted it; see omitRepeatedEntries.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
+	// Ignore rejections. Otherwise, each duplicate rejection would make the leader send the same entries again.
 	acceptsLastAppend := !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index
 	if acceptsLastAppend {
 		delete(c.appends, m.GetFrom())

@@ -61,10 +61,10 @@ func entryTime(e *raftpb.Entry) (int64, bool) {
 	return time, err == nil
 }
 
-// lastLogTime returns the last cluster time in the log, including entries that are not yet durable.
-// Do not use clusterClock.logged instead: it can come from an entry that was replaced. With such a
-// time, a new leader could expire leases too early.
+// lastLogTime returns the last timestamp in the Raft log, including entries that are not yet on disk.
 func (c *Core) lastLogTime() (int64, error) {
+	// Search the log, because the cached time in clusterClock.logged may come from an overwritten entry. Using it could make a new
+	// leader expire leases too early.
 	next := c.writes.lastIndex + 1
 	for _, w := range slices.Backward(c.writes.pending) {
 		for _, e := range slices.Backward(w.entries) {

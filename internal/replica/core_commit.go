@@ -27,9 +27,10 @@ type commitMessages struct {
 	delayed []*raftpb.Message // at most one per follower
 	sendAt  int64             // time at which the delayed messages are sent, or 0
 
-	// These fields detect a client that waits for each write before it sends the next. lastCommit is when the leader last sent a MsgApp
-	// with only a new commit index. The field "sequential" is true if the next write came within commitDelay/2 after that message.
+	// lastCommit is when the leader last sent a MsgApp that carried only a new commit index.
 	lastCommit int64
+	// sequential is true if a client seems to wait for each write before it sends the next. The sign is a new write within
+	// commitDelay/2 after lastCommit.
 	sequential bool
 	// forwardedUntil is the end of the forwardingTime.
 	forwardedUntil int64

@@ -181,17 +181,18 @@ func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote 
 	return voters, takesVote
 }
 
-// isConfirmed reports whether the cluster could still commit after the configuration change p. As a test, it proposes an empty entry,
-// which a majority of the future voters must store. Only a new entry reveals a disk or connection that has just failed. Members that p
-// adds have no log yet, and always pass the test.
+// isConfirmed reports whether a majority of the future voters has stored a test entry. This shows that the cluster could still commit
+// after the configuration change.
 func (c *Core) isConfirmed(p *changeProposal) bool {
 	voters, _ := c.votersAfter(p.change)
 	if c.options.UncheckedRemovals || slices.Equal(voters, c.conf.state.GetVoters()) {
 		return true
 	}
+	// Propose an empty entry, because only a new write reveals a disk or connection that has just failed.
 	if !p.testProposed {
 		p.testProposed = c.node.Propose(nil) == nil
 	}
+	// Members that the change adds have no log yet, so they do not count as missing.
 	missing := 0
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if slices.Contains(voters, id) && pr.Match < p.testIndex {

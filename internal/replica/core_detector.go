@@ -224,26 +224,23 @@ func (d *detector) faultOf(id uint64) Fault {
 // works reports whether a member has no fault. Only the leader can call it.
 func (d *detector) works(id uint64) bool { return d.faultOf(id) == NoFault }
 
-// responds reports whether a message from the member has arrived within two election timeouts ([workLimit]). After a connection closes,
-// old messages may still arrive. A message therefore counts only if it arrives at least one heartbeat interval after the close.
+// responds reports whether a message from the member has arrived within the last two election timeouts ([workLimit]).
 func (d *detector) responds(id uint64) bool {
 	last, ok := d.contacts[id]
 	if !ok || !d.within(workLimit, last.at) {
 		return false
 	}
+	// Old messages can still arrive just after the connection has closed. They do not prove that the member is alive.
 	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
 }
 
-// storesInTime reports whether a member stores committed entries within two election timeouts ([workLimit]), and has sent a message
-// within that time.
-//
-// The message's age includes any time in which the leader's process was suspended, because the member may have stopped during that
-// time.
+// storesInTime reports whether a member is alive and stores committed entries within two election timeouts ([workLimit]).
 func (d *detector) storesInTime(id uint64) bool {
 	if id == d.id {
 		return true
 	}
 	isCurrent := d.within(workLimit, d.peer(id).stored.currentAsOf)
+	// Use the clock that keeps running while this process is suspended, because the member may have stopped meanwhile.
 	sentRecently := d.realNow-d.contacts[id].realAt < d.timeouts(workLimit)
 	return isCurrent && sentRecently
 }
@@ -297,13 +294,13 @@ func (d *detector) hasRecentMessage(id uint64) bool {
 	return ok && d.realNow-last.realAt < d.timeouts(1)
 }
 
-// silentFor returns the time since this leader last received a message from the given member. The result is capped at max(time as
-// leader, one election timeout). Silence before the election is normal, because the member then talked to the old leader.
+// silentFor returns for how long this leader has not heard from the given member.
 func (d *detector) silentFor(id uint64) time.Duration {
 	silent := int64(math.MaxInt64)
 	if last, ok := d.contacts[id]; ok {
 		silent = d.now - last.at
 	}
+	// Cap the result for a new leader. Silence before the election is normal, because followers do not talk to each other much.
 	limit := max(d.now-d.roleSince, d.timeouts(1))
 	return time.Duration(min(silent, limit))
 }
@@ -331,8 +328,7 @@ func (d *detector) isPresent(id uint64) bool {
 // isNewLeader reports whether this leader has had its role for less than an election timeout.
 func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
 
-// othersAreSlow reports whether the other voters are overloaded, for example by slow disks. An election would then only add load. The
-// result is true if at least one of them is overloaded, and the healthy ones cannot form a majority without this member.
+// othersAreSlow reports whether the other voters are overloaded, for example by slow disks. An election would then only add load.
 func (d *detector) othersAreSlow() bool {
 	busy, ready := 0, 0
 	for _, id := range d.roster.voters {
@@ -345,6 +341,7 @@ func (d *detector) othersAreSlow() bool {
 			ready++
 		}
 	}
+	// Overloaded voters do not matter if the healthy peers form a majority on their own.
 	return busy > 0 && ready <= len(d.roster.voters)/2
 }
 

@@ -71,8 +71,7 @@ func (d *detector) reachesMajority() bool {
 // too low.
 const exactCliques = 9
 
-// largestClique returns the size of the largest set of voters in ids that are all connected to each other. It recurses on the voter
-// with the fewest connections: once without that voter, and once with only its neighbors. With more than exactCliques voters, the
+// largestClique returns the size of the largest group of voters that are all connected to each other. If len(ids) > exactCliques, the
 // result can be too low.
 func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	var worst uint64 // the voter with the fewest links
@@ -87,6 +86,7 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	if len(neighbors) == len(ids) {
 		return len(ids)
 	}
+	// The largest group either leaves out the least connected voter, or contains only that voter and its neighbors.
 	size := largestClique(filter(ids, func(id uint64) bool { return id != worst }), linked)
 	if len(neighbors) > size && len(ids) <= exactCliques {
 		size = max(size, largestClique(neighbors, linked))
@@ -125,11 +125,9 @@ func (d *detector) tolerance(stuck bool) int {
 	return tolerance
 }
 
-// grade rates a voter as a possible leader; higher is better. The grade depends on the voter's health and on which other voters it can
-// reach.
+// grade rates a voter as a possible leader, by its health and by which other voters it can reach. Higher is better.
 //
-// With up to seven voters, two leadership transfers are enough to reach the highest grade. The reason is that each voter in a fully
-// connected majority can reach a voter with that grade.
+// With up to seven voters, the leadership reaches a voter with the best grade in at most two transfers.
 type grade int64
 
 const (

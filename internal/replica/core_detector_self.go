@@ -175,10 +175,10 @@ func (d *detector) isReceivingFromLeader(leader uint64) bool {
 	return leader != d.id && d.isReceiving(leader)
 }
 
-// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop. A member that applies
-// entries too slowly (FaultApply) still has room, because that only delays writes.
+// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop.
 func (d *detector) hasRoom(memoryScarce bool) bool {
 	fault := d.self.report.fault
+	// A member that applies entries too slowly (FaultApply) can still store them.
 	storesEntries := fault == NoFault || fault == FaultApply
 	return storesEntries && !memoryScarce && d.self.departure != Stopping
 }
@@ -193,9 +193,6 @@ func (d *detector) externalFault() Fault { return d.self.externalFault }
 func (d *detector) isStuck() bool { return !d.within(stuckLimit, d.self.appliedAt) }
 
 // nextProbes builds two health messages: one to send between voters, and one to send to or from a learner.
-//
-// Both relay the last known health of absent or stopping members. A future leader thus knows how long they have been gone. The first
-// also relays the health of all voters, in case the leader cannot reach one directly.
 func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
 	d.self.report.number++
 	size := probeBytes
@@ -209,10 +206,12 @@ func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
 		if r.member == 0 { // none has arrived
 			continue
 		}
+		// Relay the last report of an absent member, so that a future leader knows how long that member has been gone.
 		isAbsent := !d.within(workLimit, r.at) || r.departure == Stopping
 		if isAbsent {
 			withLearner.reports = append(withLearner.reports, r)
 		}
+		// Voters also relay each other's reports, in case the leader cannot reach one of them directly.
 		if isAbsent || d.roster.isVoter(id) {
 			betweenVoters.reports = append(betweenVoters.reports, r)
 		}

@@ -25,8 +25,8 @@ type setbacks struct {
 	lastAt int64
 }
 
-// addSetback records that a voter has lost the leadership, even by an orderly transfer, or has failed to take it over. Losing the
-// leadership is not a setback for a voter that has announced that it stops or leaves; see [Core.observeLeader].
+// addSetback records that a voter has lost the leadership or has failed to take it over. An orderly transfer also counts as a loss; see
+// [Core.observeLeader].
 func (d *detector) addSetback(id uint64) {
 	count := d.recentSetbacks(id).count
 	d.peer(id).setbacks = setbacks{count: count + 1, lastAt: d.now}

@@ -107,8 +107,7 @@ func (c *Core) peerUp(peer uint64) {
 }
 
 // peerDown handles a closed connection. If the peer is the leader, it has probably stopped, so this member campaigns without waiting
-// for the election timeout. It waits only until the leader's read lease expires. A false alarm is harmless: members that still reach
-// the leader ignore the pre-vote.
+// for the election timeout.
 func (c *Core) peerDown(peer uint64) {
 	c.detector.connectionClosed(peer)
 	c.observeRaft()
@@ -119,6 +118,7 @@ func (c *Core) peerDown(peer uint64) {
 	c.state.Campaign = "the connection to the previous leader was closed"
 	at := c.now
 	if c.promise.until > c.now {
+		// Wait until the leader's read lease has expired.
 		at = c.promise.until
 	} else {
 		c.election.lostLeader = peer
@@ -126,6 +126,7 @@ func (c *Core) peerDown(peer uint64) {
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
 	}
+	// A false alarm is harmless: members that still reach the leader ignore the pre-vote.
 	c.election.campaignAt = at + c.campaignOrder(peer)*int64(c.options.HeartbeatInterval)/2
 	c.election.attempts = 0
 	c.checkCampaign()
@@ -173,13 +174,12 @@ const (
 	resignMemory  = 20 // how long a member counts as a bad leader after it has resigned; see State.Resigned
 )
 
-// campaign starts an election. A voter that would be a bad leader first waits, so that another voter can win; otherwise it could win,
-// and would have to give up the leadership again. After that wait it campaigns anyway, because it may be the only voter with a
-// complete log.
+// campaign starts an election. A voter that would be a bad leader first gives the others time to win.
 func (c *Core) campaign() {
 	if c.wouldBeBadLeader() {
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
+		// Do not hold back forever, because this voter may be the only one with a complete log.
 		if c.now-c.election.leaderlessSince < campaignDelay*int64(c.options.ElectionTimeout) {
 			return
 		}
@@ -187,28 +187,27 @@ func (c *Core) campaign() {
 	_ = c.node.Campaign()
 }
 
-// wouldBeBadLeader reports whether this voter should let others campaign first. There are two such cases. In the first, this voter has
-// recently resigned by rule 2 or 3 of [Core.checkLeadership]; other ways to step down do not count. In the second, it has a fault or
-// cannot reach a majority, and another voter has neither problem.
+// wouldBeBadLeader reports whether this voter should let others campaign first.
 func (c *Core) wouldBeBadLeader() bool {
 	if c.conf.isOnlyVoter(c.id) {
 		return false
 	}
+	// A leader resigns when it is isolated or cannot commit; see [Core.checkLeadership]. That problem may still exist.
 	hasResigned := c.state.Resigned != 0 && c.now-c.state.Resigned < resignMemory*int64(c.options.ElectionTimeout)
 	if hasResigned {
 		return true
 	}
+	// A voter is eligible if it has no fault and can reach a majority.
 	return !c.detector.ownCondition().eligible && c.detector.knowsEligibleVoter()
 }
 
-// planRetry schedules the next campaign, in case this one fails. The delay doubles with each attempt, so that voters with slow disks
-// have time to save their votes.
-//
-// Voters retry in the order of their IDs. With random delays, two voters would often retry in the same tick, and split the vote again.
+// planRetry schedules the next campaign, in case this one fails.
 func (c *Core) planRetry() {
 	c.election.attempts++
+	// Double the delay with each attempt, so that voters with slow disks have time to save their votes.
 	wait := int64(backoff.Doubled(c.options.HeartbeatInterval, int64(c.election.attempts), c.options.ElectionTimeout))
 	if wait < int64(c.options.ElectionTimeout) {
+		// Voters retry in the order of their IDs. With random delays, two would often retry in the same tick and split the vote again.
 		c.election.campaignAt = c.now + wait + c.campaignOrder(raft.None)*wait/4
 	}
 }
@@ -286,11 +285,7 @@ func (c *Core) receiveTransfer(m transferMessage) {
 // campaignTransfer is the value of Message.Context with which the raft library marks the vote requests of a leadership transfer.
 const campaignTransfer = "CampaignTransfer"
 
-// mayVote reports whether to process the vote request m, which has a higher term. It returns false if a vote could break a leader's
-// read lease.
-//
-// The raft library ignores vote requests while it knows a leader. So mayVote makes raft forget a leader that has timed out, or that is
-// itself asking for votes.
+// mayVote reports whether to process a vote request with a higher term. It returns false if a vote could break a leader's read lease.
 func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease
@@ -305,6 +300,7 @@ func (c *Core) mayVote(m *raftpb.Message) bool {
 	followsLeader := c.state.Leader != raft.None && !c.isLeader()
 	leaderHasEnded := c.leaderTimedOut() || m.GetFrom() == c.state.Leader
 	if followsLeader && leaderHasEnded {
+		// The raft library ignores vote requests while it knows a leader, so make it forget the old one.
 		_ = c.node.ForgetLeader()
 	}
 	return true

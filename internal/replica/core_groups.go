@@ -28,9 +28,8 @@ type groupQueue struct {
 	lastAbandoned uint64
 }
 
-// maxGroupAge keeps commands from being executed twice: an older group of commands is neither forwarded nor appended to the log. The
-// client may have retried these commands at another member. The state machine detects such duplicates by their request IDs, but can
-// forget an ID after five minutes.
+// maxGroupAge is how long a batch of commands may wait to enter the log. An older batch is dropped, because it could be executed twice.
+// The client may have retried elsewhere, and duplicates are reliably detected for only five minutes.
 const maxGroupAge = time.Minute
 
 func (c *Core) isTooOld(g *Group) bool { return c.now-g.CreatedAt >= int64(maxGroupAge) }
@@ -91,8 +90,6 @@ func (c *Core) removeAppliedGroups(seqs []uint64) {
 
 // requeueLostGroups queues commands again that were lost in a leader change. Call it after applying an entry of the given term. That
 // entry proves that unapplied commands from earlier terms will never be committed.
-//
-// A command that requires an earlier term ([Group.RequiredTerm]) is not queued again, but fails with ErrNotLeader.
 func (c *Core) requeueLostGroups(term uint64) {
 	q := &c.queue
 	if q.sent == 0 || q.groups[0].sentTerm >= term {
@@ -209,9 +206,7 @@ func (c *Core) checkForwardedGroups() {
 	c.sendPayload(c.state.Leader, transport.Append, question.encode())
 }
 
-// receiveForwardStatus resends commands that this follower has forwarded, but that the leader has not received. Commands are forwarded
-// in numbered batches, and m says which batch the leader expects next. If the follower has already given up on that batch, it tells the
-// leader to skip ahead.
+// receiveForwardStatus resends the commands that this follower has forwarded, but that the leader reports as missing.
 func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	isCurrent := from == c.state.Leader && m.term == c.state.Term && m.incarnation == c.incarnation
 	if !isCurrent || c.awaitingOldTerm() {
@@ -226,6 +221,7 @@ func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	if q.sent > 0 {
 		first = q.groups[0].stream
 	}
+	// If the leader waits for a batch that this follower has given up on, tell it to skip ahead.
 	if m.nextStream < first && q.streamTerm == m.term {
 		cancel := forwardMessage{term: m.term, incarnation: m.incarnation, stream: first - 1}
 		c.sendPayload(from, transport.Append, cancel.encode())

@@ -104,10 +104,8 @@ func (c *Core) checkLeadership() {
 	}
 }
 
-// updateTenure records when this leader last made progress, so that a stuck leader can be detected. A commit counts as progress. So
-// does being idle, or waiting for the local disk or for slow voters.
-//
-// updateTenure also records a failed leadership transfer.
+// updateTenure records when this leader last made progress, so that a stuck leader can be detected. It also records a failed leadership
+// transfer.
 func (c *Core) updateTenure() {
 	t := &c.tenure
 	hasCommitted := c.state.Commit != t.commit

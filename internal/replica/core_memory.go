@@ -24,8 +24,10 @@ type Memory struct {
 	Size, Limit int64
 	// Full means that the member lacks the memory to accept more data. Scarce means that its memory is full or nearly full.
 	Full, Scarce bool
-	// Room and MaxSize are limits for the size of the state machine, in bytes. Above Room, the member's memory counts as nearly full.
-	// Up to MaxSize, the size is still safe for a short time.
+	// These fields are limits for the size of the state machine, in bytes:
+	//
+	//   - Room is the soft limit. Above it, the memory counts as nearly full.
+	//   - MaxSize is the largest size that is safe for a short time.
 	Room, MaxSize int64
 }
 
@@ -62,9 +64,8 @@ type memoryState struct {
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// snapshotFrom is used for a peer that is out of memory. When the state is small enough for that peer again, the leader requests a
-	// new snapshot and stores its applied index here. It does not send an older snapshot, which may be too large. 0 means that no
-	// snapshot is requested.
+	// snapshotFrom is the lowest index of a snapshot that the leader may send to this out-of-memory peer. Older snapshots may be too
+	// large. It is 0 until the leader requests a new snapshot for the peer.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -76,14 +77,12 @@ func (c *Core) setMemory(m Memory) {
 	c.memory.Memory = m
 }
 
-// snapshotRefused handles a snapshot that is too large for this member's memory. It sets [State.Paused], so that the leader stops
-// resending that snapshot and later sends a smaller one.
-//
-// It does nothing if the leader does not report its data size. Such a leader runs an older Concord version, which never sends a smaller
-// snapshot.
+// snapshotRefused pauses this member after it has refused a snapshot that is too large for its memory. The leader then stops resending
+// that snapshot, and later sends a smaller one.
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
 	leaderAnnouncesSize := leader != raft.None && leader != c.id && c.peer(leader).memory.size != 0
+	// A leader that does not report its data size runs an older Concord version. It would never send a smaller snapshot.
 	if !leaderAnnouncesSize {
 		return
 	}
@@ -196,11 +195,7 @@ func (c *Core) checkRoom() {
 	}
 }
 
-// checkPause decides whether this member pauses, that is, stops applying entries for lack of memory. It pauses in three cases:
-//
-//   - Its memory is full, and a majority of the voters has space without it. Otherwise, it would make all members reject puts.
-//   - The leader's state exceeds this member's memory limit.
-//   - It is already paused, and applying the log would build a state that is too large for its memory.
+// checkPause decides whether this member pauses, that is, stops applying entries for lack of memory.
 func (c *Core) checkPause() {
 	m := &c.memory
 	if m.Limit == 0 {
@@ -211,8 +206,10 @@ func (c *Core) checkPause() {
 		m.peakSize = m.Size
 	}
 	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool { return id != c.id && slices.Contains(*c.state.withRoom, id) })
+	// If the others form a majority, a member with full memory pauses, so that they can keep accepting puts.
 	dispensable := m.Full && c.state.OthersHaveRoom
 	outgrown := m.leaderSize > max(m.Limit, m.Size)
+	// Stay paused if applying the log would build a state that is too large for this member's memory.
 	logTooLarge := c.state.Paused && m.peakSize > max(m.MaxSize, m.Size)
 	c.state.Paused = dispensable || outgrown || logTooLarge
 	if c.state.Paused && !c.isLeader() { // free the unused cache, whose memory could prolong the pause
@@ -220,8 +217,8 @@ func (c *Core) checkPause() {
 	}
 }
 
-// commitsWithoutPaused reports whether this leader has a working majority without the followers that are paused for lack of memory. It
-// always returns true during the first election timeout after this member became leader.
+// commitsWithoutPaused reports whether this leader can commit without the followers that are paused for lack of memory. A newly elected
+// leader assumes that it can.
 func (c *Core) commitsWithoutPaused() bool {
 	isNewLeader := c.detector.isNewLeader()
 	storesWithoutPause := func(id uint64) bool { return !c.detector.isPaused(id) && c.detector.storesInTime(id) }
@@ -266,10 +263,8 @@ func (c *Core) checkPausedPeers() {
 	}
 }
 
-// sendFittingSnapshot lets a follower catch up after it has run out of memory. The leader waits until the data has shrunk enough, and
-// then takes and sends a new snapshot.
-//
-// A non-zero Index in the MsgSnap tells the follower that the snapshot fits. The raft library does not use that field.
+// sendFittingSnapshot helps a follower that has run out of memory to catch up. Once the data has shrunk enough for that follower, the
+// leader takes a new snapshot and sends it.
 func (c *Core) sendFittingSnapshot(id uint64) {
 	p := c.peer(id)
 	s := c.storage.snapshot
@@ -282,6 +277,7 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 		p.memory.snapshotFrom = 0
 	case isTaken && s.neededMemory() <= p.memory.room:
 		p.memory.snapshotFrom = 0
+		// A non-zero Index tells the follower that the snapshot fits into its memory. raft does not use this field in a MsgSnap.
 		c.sendSnapshot(&raftpb.Message{
 			Type: raftpb.MsgSnap.Enum(), From: new(c.id), To: new(id), Term: new(c.state.Term), Index: new(s.Index), Snapshot: raftSnapshot(s),
 		})

@@ -31,9 +31,8 @@ type Peers struct {
 // Peer is the state of another member, as known to the leader.
 type Peer struct {
 	ID uint64
-	// SilentFor is the time since the leader last received a message from the peer. Time during which the leader's process was
-	// suspended does not count. The value is capped at the time since this member became the leader, or at one election timeout if that
-	// is longer.
+	// SilentFor is how long the leader has not heard from the peer. Time in which the leader's process was suspended does not count.
+	// The value is at most max(time as leader, election timeout).
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64

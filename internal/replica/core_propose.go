@@ -34,17 +34,16 @@ func (f *proposalFlow) committed(index uint64) {
 const largeEntry = 64 << 10
 
 // allows reports whether the waiting commands may be proposed as a new log entry now. inProgress is the number of uncommitted entries.
-//
-// A small batch waits until inProgress is 0, because one large entry is cheaper than two small ones. A large batch needs only
-// inProgress < 2. On slow disks it needs inProgress < 4, which gave more throughput in benchmarks.
 func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool {
 	if inProgress == 0 {
 		return true
 	}
 	limit := 2
 	if c.writes.areSlow() {
+		// On slow disks, more entries in flight gave a higher throughput in benchmarks.
 		limit = 4
 	}
+	// A small batch waits for more commands, because one large entry is cheaper than two small ones.
 	manyCommands := count >= max(16, f.lastCount/2)
 	manyBytes := bytes >= min(largeEntry, int64(c.options.MaxEntryBytes)/2)
 	worthAnEntry := manyCommands || manyBytes

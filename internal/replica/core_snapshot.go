@@ -32,11 +32,9 @@ type outgoingSnapshot struct{ to, index uint64 }
 const maxReceived = 8
 
 // beginSnapshotIfDue reports whether the caller must take a snapshot now. If so, it marks the snapshot as in progress.
-//
-// A removed member takes no snapshots, because they would record its removal on disk. After a restart, it could then no longer
-// replicate log entries of which it may hold the only copy. See logWrites.storableCommit.
 func (c *Core) beginSnapshotIfDue() bool {
 	s := &c.snapshots
+	// A removed member takes no snapshots, because its disk must not record the removal. logWrites.storableCommit explains why.
 	if s.taking || c.writes.removal != 0 {
 		return false
 	}
@@ -78,9 +76,9 @@ func (c *Core) snapshotFailed() {
 	c.snapshotsRemoved(c.snapshots.oldest)
 }
 
-// snapshotsRemoved is called when the snapshots older than index have been deleted. It truncates the Raft log. The entries that follow
-// c.storage.snapshot always remain, even if a newer snapshot is already on disk.
+// snapshotsRemoved truncates the Raft log after the snapshots older than the given index were deleted.
 func (c *Core) snapshotsRemoved(index uint64) {
+	// Keep the entries after the snapshot that raft uses, even if a newer snapshot is already on disk.
 	c.snapshots.oldest = max(c.snapshots.oldest, min(index, c.storage.snapshot.Index))
 	if !slices.ContainsFunc(c.writes.pending, func(w pendingWrite) bool { return w.truncates }) {
 		c.truncateLog()
@@ -261,10 +259,8 @@ func (c *Core) readdressSnapshot() {
 }
 
 // isInstalling reports whether this member is still installing a snapshot, and must therefore reject a new one.
-//
-// It returns false if the snapshot is recorded in the log, but cannot be loaded for lack of memory. The member can then accept a newer
-// snapshot, which may be smaller.
 func (c *Core) isInstalling() bool {
+	// A member that lacks the memory to load its snapshot accepts a newer one, which may be smaller.
 	waitsForMachine := c.state.Applied < c.storage.snapshot.Index && !c.state.Paused
 	return c.snapshots.offered != nil || c.writes.installsSnapshot(1) || waitsForMachine
 }

@@ -242,20 +242,21 @@ type Rejected struct {
 type State struct {
 	Term, Leader, Commit, Applied uint64
 	Role                          Role
-	// Complete is the applied index up to which all membership changes are complete. A change is complete when the old voters are no
-	// longer needed, even after a restart. For that, the joint configuration must have ended. A majority of the new voters must also
-	// have recorded on disk that the change is committed.
+	// Complete is the applied index up to which all membership changes are complete. The old voters are then no longer needed, even
+	// after a restart. A change is complete when:
 	//
-	// On a removed member, Complete stays below the index of the removal.
+	//   - the joint configuration has ended, and
+	//   - a majority of the new voters has recorded on disk that the change is committed.
+	//
+	// A removed member never sees its own removal as complete.
 	Complete uint64
 	// Campaign is the reason why this member last asked for votes, or "".
 	Campaign string
 	// TermCommitted means that this member is the leader and has committed an entry of
 	// its term. A leader must not serve reads before that.
 	TermCommitted bool
-	// OnlyVoter means that TermCommitted is true and the cluster has no other voter. The field Commit is then a valid read index, for
-	// two reasons. No other member can commit entries. Also, readers see the new value of Commit before this member applies the newly
-	// committed entries.
+	// OnlyVoter means that this leader is the only voter, and has committed an entry of its term. Reads can then use State.Commit as
+	// their read index. This relies on State.Commit being published before the entries are applied.
 	OnlyVoter bool
 	// LeaseUntil is when this leader's read lease expires, on the clock of Input.Now; 0
 	// means that there is no lease.
@@ -293,8 +294,8 @@ type State struct {
 	// NeededPaused is normally 0. If this leader's quorum depends on voters that are paused for lack of memory, it is the ID of one
 	// such voter.
 	NeededPaused uint64
-	// PausedRoom is the largest [Memory.Room] (the state size that a member can hold, in bytes) among the paused voters. A paused voter
-	// has stopped applying entries for lack of memory. PausedRoom is 0 if no voter is paused, or if this member is not the leader.
+	// PausedRoom is the largest state, in bytes, that one of the out-of-memory voters could hold; see [Memory.Room]. It is 0 if no
+	// voter is paused for lack of memory. Only the leader sets it.
 	PausedRoom int64
 	// LostIndex is the index of an entry that this member has committed, but that a later leader does not have. Normally there is no
 	// such entry, and LostIndex is 0.
@@ -315,10 +316,8 @@ func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// FailedAsLeader reports whether this member would be a poor leader, because its disk is stalled or it has recently lost the
-// leadership. now uses the clock of Input.Now.
-//
-// Each member tracks its own failures. The current leader may not know of them, if it has restarted or runs an older Concord version.
+// FailedAsLeader reports whether this member has a stalled disk or has recently lost the leadership. The current leader may not know
+// this, for example after a restart. Pass the current time on the clock of Input.Now.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.

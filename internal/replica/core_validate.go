@@ -36,8 +36,8 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// checkMessage below rejects the MsgAppResp of a follower whose log is longer than the leader's. Record the response anyway, so
-	// that the leader keeps sending entries. The follower needs them to notice that the two logs conflict; see checkCommitted.
+	// Record a follower's response even if checkMessage rejects it below, so that the leader keeps sending entries. A follower whose
+	// log conflicts with the leader's needs those entries to notice the conflict; see checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}
@@ -57,9 +57,8 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 		if currentTerm {
 			c.election.timerStart = c.runTime()
 			c.checkCommitted(m)
-			// If the leader lacks an entry that this member has committed, ignore every MsgApp, because any response would do harm. A
-			// rejection would make the leader resend the message forever. Even for an empty MsgApp, raft responds with this member's
-			// commit index, which the leader would mistake for an acknowledgement of its own entries.
+			// If the leader lacks an entry that this member has committed, do not respond at all. A rejection would make the leader
+			// resend forever. An acceptance would make it believe that this member has stored the leader's entries.
 			if c.state.LostIndex != 0 {
 				return nil
 			}
@@ -218,11 +217,11 @@ func (c *Core) checkCommitted(m *raftpb.Message) {
 	}
 }
 
-// contradictsLog reports whether this member's log has an entry at p.Index whose term differs from p.Term. If that entry was compacted,
-// its term is unknown. The result is then true only if p.Term is higher than the term of the last compacted entry.
+// contradictsLog reports whether this member's log entry at p.Index is known to have a term other than p.Term.
 func (c *Core) contradictsLog(p LogPosition) bool {
 	own, err := c.storage.Term(p.Index)
 	if errors.Is(err, raft.ErrCompacted) {
+		// The entry was compacted, so only an upper bound for its term is known.
 		return p.Term > c.storage.prevTerm // terms never decrease along one history
 	}
 	return err == nil && own != p.Term

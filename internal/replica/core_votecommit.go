@@ -12,8 +12,8 @@ import (
 // Each of the two therefore states its last applied entry, in two fields that raft leaves unused in vote requests and responses:
 // Commit is the index of the entry, and RejectHint is its term. Older versions of Concord ignore these fields.
 
-// addAppliedEntry adds the index and term of the last applied entry to the vote message m. The receiver can thus learn that a
-// membership change is committed, even without a leader. m is changed only if it is a vote request, or a non-voter's refusal to vote.
+// addAppliedEntry adds the index and term of the last applied entry to a vote message. This lets the receiver learn that a membership
+// change is committed, even without a leader.
 func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	isRequest := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgPreVote
 	refusesAsLearner := m.GetReject() && !c.conf.isVoter(c.id)

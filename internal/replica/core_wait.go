@@ -57,8 +57,8 @@ func (c *Core) nextPeriodicTick() int64 {
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}
-	// Tick at least every two heartbeat intervals, even if the election timeout is further away. Only a late tick reveals that the
-	// process was suspended. Suspensions must be detected, because they must not count towards the election timeout.
+	// Tick at least every two heartbeat intervals, so that a late tick reveals if the process was suspended. Suspended time must not
+	// count towards the election timeout.
 	left := c.election.timeout - (c.runTime() - c.election.timerStart)
 	return c.now + min(max(left, tick), 2*heartbeat)
 }
@@ -73,9 +73,7 @@ func (c *Core) hasShortTimer() bool {
 	return leaderMayChange || hasWork
 }
 
-// isRemoved reports whether this member has applied its own removal from the cluster. If so, it no longer waits for a leader.
-//
-// After a restart, the removal is not known to be committed, because the commit index on disk stays below it; see
+// isRemoved reports whether this member has applied its own removal from the cluster. A restart resets the result to false; see
 // logWrites.storableCommit.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 

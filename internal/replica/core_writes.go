@@ -82,13 +82,12 @@ func (c *Core) deliverWhenDurable(messages []*raftpb.Message) {
 	}
 }
 
-// entriesCommitted records the index of the last entry in ents as the commit index, and notes whether an entry removes this member.
-// Call it before the commit index is written to disk, because the index on disk must stay below such an entry; see
-// logWrites.storableCommit.
+// entriesCommitted records that the given entries are committed. Call it before writing the commit index to disk.
 func (c *Core) entriesCommitted(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		c.writes.committed = e.GetIndex()
 		if e.GetType() != raftpb.EntryNormal && removesMember(decodeChange(e), c.id) {
+			// The commit index on disk must stay below the entry that removes this member; see logWrites.storableCommit.
 			c.writes.removal = e.GetIndex()
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// LastTime returns the cluster time at the log index last, without applying entries. It searches the log backwards for an entry that
-// has a time. If no entry after the snapshot index from.Index has one, it returns from.Time. No other field of from is used.
+// LastTime returns the last timestamp in the log up to the given index. If no entry after the snapshot has a timestamp, it returns the
+// snapshot's. Only from.Index and from.Time need to be set.
 func LastTime(log LogReader, from SnapshotMeta, last uint64) (int64, error) {
 	for i := last; i > from.Index; i-- {
 		entries, err := log.Entries(i, i+1, 0)

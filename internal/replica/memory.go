@@ -8,16 +8,14 @@ func (r *Replica) SetMemory(m Memory) {
 	r.inbox.put(Input{Kind: InputMemory, Memory: &m})
 }
 
-// checkSnapshotSize rejects a snapshot from the leader that exceeds this member's memory limit. The member could not restart with such
-// a snapshot.
-//
-// The snapshot is still accepted if two conditions hold. This member is already paused for lack of memory. And the cluster needs it,
-// because too few other voters have room to form a majority.
+// checkSnapshotSize rejects a snapshot from the leader that exceeds this member's memory limit. The member could not restart from so
+// large a snapshot.
 func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 	s := r.state.Load()
 	limit := r.memoryLimit.Load()
 	size := announced.neededMemory()
 	fits := limit == 0 || size <= limit
+	// A member that is paused for lack of memory accepts any size if the cluster needs this member for a majority.
 	isNeeded := s.Paused && !s.OthersHaveRoom
 	if fits || isNeeded {
 		return nil

@@ -90,8 +90,8 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 	return r.id == 0 && len(r.next) == 1, nil
 }
 
-// concurrent returns how many reads are waiting to share the next ReadIndex request. The replica uses this number to decide whether to
-// wait for more reads. The result is 0 if only one read is waiting, or if the previous request is still in progress.
+// concurrent returns how many reads are waiting to share the next ReadIndex request. It returns 0 if there is no point in waiting for
+// more reads.
 func (r *readRounds) concurrent() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -53,9 +53,9 @@ type proposals struct {
 	timed   atomic.Bool // whether to record times; see Replica.SetTiming
 
 	mu sync.Mutex
-	// Commands are proposed in groups. The field open is the group to which new commands are added. The field sealed lists the finished
-	// groups that wait to be passed to Raft.
-	open        *pendingGroup
+	// open is the batch that collects new commands.
+	open *pendingGroup
+	// sealed lists the finished batches that wait to be passed to Raft.
 	sealed      []*pendingGroup
 	termBound   []*pendingGroup          // groups with a required term
 	submitted   map[uint64]*pendingGroup // groups that the core has received, by sequence

@@ -227,11 +227,10 @@ func (r *Replica) Propose(ctx context.Context, cmd []byte) (any, error) {
 	return value, err
 }
 
-// ProposeTimed is like Propose, but also returns when cmd reached each stage. The Timing is nil unless [Replica.SetTiming] has enabled
-// it.
+// ProposeTimed is like Propose, but also returns the command's [Timing]. The Timing is nil unless [Replica.SetTiming] has enabled it.
 //
-// A nonzero delay lets cmd wait in a batch, so that several commands share one log entry. The batch is proposed after the delay of its
-// first command, or as soon as a command without a delay arrives.
+// A nonzero delay lets the command wait for others to share its log entry. The first command of a batch sets the waiting time. A
+// command without a delay ends the wait.
 func (r *Replica) ProposeTimed(ctx context.Context, cmd []byte, delay time.Duration) (any, *Timing, error) {
 	if len(cmd) > r.cfg.Options.MaxCommandBytes {
 		return nil, nil, ErrTooLarge

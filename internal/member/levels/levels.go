@@ -45,8 +45,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// The feature level cannot be lowered. But a request for level 3 or more is not an error, even if the cluster's level is higher.
-	// The reason is that applications written for Concord 0.3.0 always request level 3.
+	// Refuse to lower the feature level. A request for level 3 or more always passes this check, because applications written for
+	// Concord 0.3.0 request level 3 even in a newer cluster.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
@@ -76,14 +76,13 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 }
 
 // change returns the settings change that raises the feature level.
-//
-// From level 3 on, the autopilot demotes voters above the target number, even manually promoted ones. To keep them, the change raises
-// the target to the current number of voters, rounded down to an odd number. A target that an operator has set stays unchanged.
 func (a *Admin) change(level uint32) machine.SettingsChange {
 	c := machine.SettingsChange{Level: &level}
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))
 	reaches3 := a.Machine.ClusterLevel() < machine.Level3 && level >= machine.Level3
 	odd := (voters - 1) | 1 // rounded down to an odd number
+	// From feature level 3 on, the autopilot demotes surplus voters. Raise the default number of voters, so that voters that an
+	// operator has promoted can stay.
 	if reaches3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
 		c.Voters = &odd
 	}

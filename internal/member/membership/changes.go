@@ -117,8 +117,8 @@ func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.Memb
 	return err
 }
 
-// changeOnLeader executes a membership change, and forwards it to the leader if necessary. The callback tryHere reports whether this
-// member may be the leader, and should try the change itself first. The error ErrNoLeader guarantees that nothing was changed.
+// changeOnLeader executes a membership change, and forwards it to the leader if necessary. If tryHere returns true, this member first
+// tries the change itself. ErrNoLeader guarantees that nothing was changed.
 func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.MemberChange, tryHere func() bool) error {
 	for {
 		if tryHere() {
@@ -234,15 +234,14 @@ func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes 
 	return nil
 }
 
-// proposeConfChange proposes a Raft configuration change. It retries while another change or an
-// election is in progress, which usually takes milliseconds. It does not retry a change that the
-// autopilot has requested, because such a change is valid in only one term. The autopilot retries
-// it itself.
+// proposeConfChange proposes a Raft configuration change. It retries while another change or an election is in progress, which usually
+// takes milliseconds.
 func (ms *Membership) proposeConfChange(ctx context.Context, conf replica.ConfChange) (any, error) {
 	timeout := time.After(peercall.Timeout(ms.host.ElectionTimeout))
 	for {
 		result, err := ms.host.Replica.ProposeConfChange(ctx, conf)
 		temporary := errors.Is(err, replica.ErrChangePending) || errors.Is(err, replica.ErrNoLeader)
+		// A change that is tied to one term comes from the autopilot, which does its own retries.
 		if !temporary || conf.Term != 0 {
 			return result, err
 		}

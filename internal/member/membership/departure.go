@@ -61,8 +61,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 		case <-time.After(pause):
 		}
 	}
-	// A learner may just have replaced this member as a voter. Before stopping, give the new voter time to copy this member's change
-	// history. For a permanent removal, RemoveMember does this waiting.
+	// If a learner has replaced this member as a voter, give it time to copy this member's change history. A member that leaves for
+	// good waits in RemoveMember instead.
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
@@ -93,8 +93,8 @@ func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) depar
 		// this member as a voter, keep this member running and ask the leader again.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
-		// Even if no learner could replace this voter, repeat the request for a short time. It may have failed because the leader is
-		// shutting down too. The next leader can then say whether the cluster keeps its quorum without this member.
+		// Retry briefly even without a learner, because the leader may be shutting down too. The next leader can say whether the
+		// cluster keeps its quorum without this member.
 		isWorthWaiting := hasLearner || time.Now().Before(retryUntil)
 		return departResponse{Needed: canRetry && isWorthWaiting}
 	}

@@ -16,9 +16,8 @@ import (
 // NeverVoteFeature names the option NeverVote in error messages.
 const NeverVoteFeature = "a member that never votes"
 
-// PublishPlacement writes the zone of this member, and whether it may vote, to the member list. This needs feature level 3, so
-// PublishPlacement waits while the cluster has a lower one. If the member has the option NeverVote, PublishPlacement does not wait but
-// returns an error, which stops the member.
+// PublishPlacement writes this member's zone, and whether it may vote, to the member list. It waits until the cluster has feature level
+// 3. An error stops the member.
 func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	warned := false
 	for {
@@ -31,6 +30,7 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 			failure = err
 			retry = time.After(ms.host.ElectionTimeout)
 		case ms.host.NeverVote:
+			// The cluster's feature level is too low for the option NeverVote, so stop the member.
 			return err
 		case !warned:
 			warned = true
@@ -46,14 +46,12 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	}
 }
 
-// isLevelTooLow reports whether publishOnce has returned err because the cluster's feature level is too low. Such an error can stop the
-// member.
-//
-// A conflict with another cluster has the same error code, but must not stop the member. The result is then false.
+// isLevelTooLow reports whether an error from publishOnce means that the cluster's feature level is too low.
 func (ms *Membership) isLevelTooLow(err error) bool {
 	if kv.CodeOf(err) != kv.FailedPrecondition {
 		return false
 	}
+	// Rule out a conflict with another cluster. It has the same error code, but must not stop the member.
 	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Conflict() == nil
 }
 

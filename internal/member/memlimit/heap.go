@@ -25,11 +25,10 @@ type heapSample struct {
 
 const heapWindow = 3 * time.Second
 
-// Needed returns how many bytes the process needs for live Go objects, stacks and the Go runtime. Live objects are measured at each
-// garbage collection.
+// Needed returns how many bytes the process needs for live Go objects, stacks and the Go runtime.
 //
-// temporary must return the bytes that running requests have reserved; Needed subtracts them. Because temporary is slow, it is called
-// at most once per garbage collection.
+// It subtracts the bytes that running requests have reserved, which the callback must return. The callback may be slow: it runs at most
+// once per garbage collection.
 func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
@@ -45,9 +44,9 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 		live = objects
 	}
 	permanent := func() int64 {
-		// Exclude the memory that running requests have reserved. Requests may use less than they reserve, so live-temporary() can be
-		// too low. The previous measurement therefore serves as a lower bound.
+		// Subtract the memory that running requests have reserved.
 		if n := len(h.samples); n > 0 {
+			// Requests may use less than they reserve, so do not let the subtraction go below the previous measurement.
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}
 		return max(live-temporary(), 0)

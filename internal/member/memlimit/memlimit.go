@@ -34,8 +34,8 @@ const (
 	// A member that has run out of memory accepts writes again once its memory use is well below [Monitor.Usable]. The required
 	// distance is 1/resumeShare of the memory limit.
 	resumeShare = 16
-	// While memory is scarce (see Monitor.isTight), old revisions may use at most 1/tightHistory of the memory limit. This leaves room
-	// for client connections; see [resources.ClientMemoryDivisor]. Compacting only when clients need the memory would be too slow.
+	// When memory is scarce, old revisions may use at most 1/tightHistory of the memory limit. This keeps memory free for client
+	// connections, which cannot wait for a compaction.
 	tightHistory = 16
 	// Writes may briefly exceed [Monitor.Usable] by 1/collectShare of the memory limit. This margin applies while the member runs a
 	// garbage collection to see whether its memory is really full.
@@ -43,9 +43,8 @@ const (
 	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per (memory limit / checkShare) written
 	// bytes.
 	checkShare = 256
-	// fullHistory and minHistory decide whether to compact all old revisions when writes are rejected for lack of memory. The
-	// compaction must free more than minHistory bytes, and more than (memory limit / fullHistory). The limit is the lowest one among
-	// this member and the peers that are out of memory.
+	// When the memory is full, all old revisions are compacted if that frees enough. It must free more than 1/fullHistory of the memory
+	// limit, and more than minHistory bytes.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -241,8 +240,8 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers guesses whether another member has enough memory for a write of this size. It returns false if any peer is known to be out
-// of memory. Otherwise, the write fits if it needs at most 1/resumeShare of this member's memory limit.
+// FitsOthers guesses whether the other members have enough memory for a write of this size. It assumes that a small write fits unless a
+// peer is known to be out of memory.
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -282,9 +281,8 @@ func (m *Monitor) Interval() time.Duration {
 	return min(max(time.Duration(free)*time.Second/maxFillRate, minInterval), maxInterval)
 }
 
-// MaxHistory returns how many bytes of old revisions may be kept, given the configured limit and their current size. The result can be
-// below that limit when memory is short. While writes are rejected for lack of memory, it can be 0, so that a compaction frees all
-// deleted values.
+// MaxHistory returns how many bytes of old revisions may be kept: the configured limit, or less if memory is short. The second argument
+// is their current size.
 func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -295,6 +293,7 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 			limit = min(limit, peer.limit)
 		}
 		if current > max(limit/fullHistory, minHistory) {
+			// Writes are being rejected for lack of memory, so compact all old revisions.
 			return 0
 		}
 	case m.limit > 0 && m.isTight():
@@ -357,8 +356,7 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	case m.limit > 0:
 		free := min(m.Usable()-m.used, m.maxState-m.state())
 		if size >= free {
-			// Remember that a write was rejected. The next memory measurement then declares the member out of memory, unless enough
-			// memory was freed. Very large writes do not count, because they can be rejected even if much memory is free.
+			// If even a small write does not fit, the member is probably out of memory. Note this for the next memory measurement.
 			if size <= m.limit/resumeShare && !upload {
 				m.rejected = true
 			}
@@ -382,10 +380,8 @@ func (m *Monitor) Borrow(size int64) bool {
 	return true
 }
 
-// FitsState reports whether a write of the given size in bytes fits into memory. Unlike [Monitor.Borrow], it counts only the replicated
-// state, so other heap growth cannot block the write.
-//
-// Use it only for a bounded set of small keys. Even such keys can fill the memory with old revisions if compaction is off.
+// FitsState reports whether the replicated state can grow by the given number of bytes. It ignores all other memory use, so call it
+// only for a bounded set of small keys. Even those need a check, because their old revisions can pile up.
 func (m *Monitor) FitsState(size int64) bool { return m.limit == 0 || m.state()+size < m.ceiling() }
 
 // ceiling returns the memory use, in bytes, up to which [Monitor.Borrow] and [Monitor.FitsState] accept writes. It is 15/16 of the

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// paceTime sets the rate limit for writes to a key prefix with a quota: rate = free memory / paceTime. At this rate, old values and
-	// log entries can be freed before the memory is full, even if several members accept writes.
+	// A key prefix with a quota may be written at a rate of (free memory / paceTime). This leaves time to free old values before the
+	// memory fills up, even if several members accept writes.
 	paceTime = 10 * time.Second
 	// paceBurst sets the burst size of the write rate limit: burst = rate * paceBurst, such as 1 MB at 4 MB/s. Writes beyond the burst
 	// must wait. A write that would wait longer than maxPaceWait is rejected.

@@ -63,8 +63,7 @@ func (h *Host) authorize(ctx context.Context, prefixes, keys []string) (err erro
 	return err
 }
 
-// keepPermitted filters r, in which an application lists the keys and prefixes that it uses. It removes those that the application may
-// not read, and fails only if none remains. One denied key thus does not invalidate the whole list.
+// keepPermitted removes from r the keys and prefixes that the caller may not read. It returns an error only if all of them are denied.
 func (h *Host) keepPermitted(ctx context.Context, r *kv.ConfigReader) error {
 	denial := h.authorize(ctx, r.Prefixes, r.Keys)
 	if denial == nil {

@@ -73,10 +73,10 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 }
 
-// memoryUsage returns the memory limit and the memory use, in bytes. The boolean is true if the limit is reached, or if the member has
-// stopped applying entries for lack of memory. The second case can occur far below the limit, if the next data to load would not fit.
+// memoryUsage returns the memory limit and the memory use in bytes, and whether the member is out of memory.
 func (rep *Reporter) memoryUsage() (limit, used int64, full bool) {
 	limit, used, full = rep.host.Memory.Usage()
+	// A member can pause far below its memory limit, if the next data to load would not fit.
 	return limit, used, full || rep.host.Replica.Paused()
 }
 

@@ -87,9 +87,8 @@ func violationError(v *kv.Violation) error {
 	return kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
 }
 
-// judge checks the transaction t against schemas. Any schema that t stores must compile. The data that results from t must satisfy the
-// strict schemas; override=true skips this second check. The returned Effect is nil if t fails before these checks, for example for
-// lack of permission.
+// judge validates the schemas that a transaction stores, and the data that it would leave behind. With override=true, it skips the
+// data. The Effect is nil if the transaction fails before the validation, for example for lack of permission.
 func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Effect, *kv.Violation, error) {
 	view := h.Machine.ViewAs(h.Caller(ctx))
 	defer view.Close()
@@ -124,14 +123,13 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 	return &e, nil, nil
 }
 
-// authorizeStrict rejects a strict schema unless the caller may read all keys under its prefix. Setting a strict schema validates the
-// existing values, so a caller could learn them by trying many schemas.
-//
-// A caller that skips this validation needs the permission too, because each later write reveals whether the values match.
+// authorizeStrict checks that a caller who sets [kv.Schema.Strict] may read all keys under the schema's prefix. That option validates
+// the stored values, so the caller could guess them by trying many schemas.
 func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
 	}
+	// Check this even if the caller skips the initial validation. Each later write also reveals whether the stored values match.
 	if err := authorizePrefix(view, s.Prefix); err != nil {
 		return fmt.Errorf("%w: a strict schema needs the permission to read the prefix %q", err, s.Prefix)
 	}
@@ -142,10 +140,9 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayRead reports whether the caller may read the data at name, the location of a schema violation. The name "db", for example, can
-// mean the key "db" or the prefix "db/". If keys contains "db", that key must be readable. If keys contains a key under "db/", that
-// prefix must be readable. In any case, at least one of the two must be readable.
+// mayRead reports whether the caller may read the data that a schema violation names.
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
+	// The name "db" can mean the key "db", the keys under "db/", or both. The caller must be able to read whichever exists.
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })
 	readsKey := view.AuthorizeRange([]byte(name), nil) == nil

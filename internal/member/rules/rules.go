@@ -44,8 +44,7 @@ func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 	return subject.HiddenPrefixes()
 }
 
-// admit returns an error unless the caller can change the quota or the schema of a key prefix. The parameter rule names the quota or
-// schema in error messages.
+// admit checks that the caller may change the quota or the schema of a key prefix. The string "rule" is used only in error messages.
 func (h *Host) admit(ctx context.Context, rule, prefix string) error {
 	if len(prefix) > kv.MaxRulePrefix {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of %s can have at most %d bytes", rule, kv.MaxRulePrefix)
@@ -90,10 +89,8 @@ func (h *Host) changeQuota(ctx context.Context, c *kv.QuotaChange) (kv.Quota, er
 	return *result.(*kv.Quota), nil
 }
 
-// authorizeCount checks that the creator of a quota may read the quota's key prefix. Prefixes that end with "/" are exempt.
-//
-// A quota's usage reveals whether any key has that prefix, and public metrics can show this usage. An attacker could thus discover key
-// names by creating quotas for "a", "ab", and so on.
+// authorizeCount checks that the creator of a quota may read the quota's key prefix. Otherwise, an attacker could guess key names
+// letter by letter: create quotas for "a", "ab", and so on, and watch their usage in the public metrics.
 func (h *Host) authorizeCount(ctx context.Context, c *kv.QuotaChange) error {
 	removes := c.MaxBytes == nil && c.MaxKeys == nil
 	if removes || strings.HasSuffix(c.Prefix, "/") {
@@ -140,8 +137,7 @@ func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
 	if err := cmp.Or(h.admitSchema(ctx, s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
 		return err
 	}
-	// A strict schema stays strict when it is replaced, unless s.Warn is set. Older clients do not know the field Strict, and would
-	// otherwise clear it by accident.
+	// Carry the Strict flag over from the old schema. Older clients do not know this flag, and would clear it by accident.
 	if old := h.Machine.Schemas().Get(s.Prefix); old != nil && old.Strict && !s.Warn {
 		s.Strict = true
 	}
@@ -181,8 +177,8 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 	steps := []*kv.Schema{s}
 	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {
-		// Store the old schema in its key before the new schema overwrites it, so that an undo can restore it from there. The key may
-		// be missing so far: below feature level 4, schemas were not stored in keys.
+		// Write the old schema to its key first, so that an undo can restore it. A schema that was set before feature level 4 has no
+		// key yet.
 		steps = []*kv.Schema{&old.Schema, s}
 	}
 	for _, step := range steps {

@@ -28,10 +28,7 @@ func (p *pace) delivered(revisions int, now time.Duration) {
 	p.last = now
 }
 
-// pause delays the next delivery of the watch w. All paused watches resume at the same time, so that each event is encoded only once
-// for all of them.
-//
-// Under low load, pause does nothing and returns false. The load is low if no watch is paused and few are queued.
+// pause delays the next delivery of a watch. Under low load, it does nothing and returns false.
 func (q *queue) pause(w *Watch) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -40,6 +37,7 @@ func (q *queue) pause(w *Watch) bool {
 		if length < minPause {
 			return false
 		}
+		// All paused watches resume together, so that each event is encoded only once for all of them.
 		time.AfterFunc(min(length, maxPause), q.resume)
 	}
 	q.paused = append(q.paused, w)

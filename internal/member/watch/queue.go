@@ -91,14 +91,13 @@ func (q *queue) work() {
 	}
 }
 
-// take removes the next task from the queue: a due callback from [Watch.Defer], or else a watch to run. Both results are nil if the
-// queue is empty.
-//
-// A worker goroutine passes starting=true in its first call. Only after that can the queue start another worker.
+// take returns the next task: a watch to run, or a callback from [Watch.Defer]. Both are nil if the queue is empty. A worker goroutine
+// must pass true in its first call.
 func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if starting {
+		// The spare worker is now in use, so the queue may start another one.
 		q.standby = false
 	}
 	switch {

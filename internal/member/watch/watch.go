@@ -17,12 +17,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Watch is an open watch on a key range. While there are no events to deliver, the goroutine of the
-// watch either waits on the channel w.wake or ends. A watch whose goroutine has ended is "parked"
-// until the next event.
+// Watch is an open watch on a key range. An idle watch can be "parked": it then has no goroutine until the next event.
 //
-// A server can have very many parked watches, and the garbage collector scans all of them. A Watch
-// is therefore a single allocation. It omits the data that is needed only while the watch runs.
+// Keep a Watch small, and in a single allocation. A server can have very many watches, and the garbage collector scans them all.
 type Watch struct {
 	// Set when the watch is created, then read only.
 	set     *Set
@@ -114,10 +111,10 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// Defer runs f after the watches that are now waiting (at most maxDeferral) have delivered their events. f can then send the events of
-// several watches to the client together. f may block without stopping other watches.
+// Defer lets the caller send the events of several watches together. It calls f once the watches now in the queue have had their turn,
+// waiting for at most maxDeferral watches. f may block.
 //
-// If no watch is waiting, Defer returns false and never calls f.
+// If the queue is empty, Defer returns false and never calls f.
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
 
 func (w *Watch) run() {
@@ -249,10 +246,10 @@ func (w *Watch) follow() error {
 	}
 }
 
-// skipUnchanged advances w.next past revisions that did not change the watched keys. Otherwise an idle watch would fail if the member
-// loads a snapshot in which these revisions are compacted.
+// skipUnchanged advances w.next past the revisions that did not change the watched keys. This keeps an idle watch from failing if a
+// snapshot drops those revisions.
 //
-// Afterwards, w.watcher no longer knows which revisions changed the keys. So the caller must read every revision >= w.next.
+// It empties w.watcher's list of changed revisions, so the caller must then read every revision from w.next on.
 func (w *Watch) skipUnchanged() {
 	next := w.watcher.NotifiedRevision() + 1
 	undelivered, _ := w.watcher.TakeRevisions(nil)
@@ -273,15 +270,16 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// wait blocks until the watch is woken. If w.wake is nil, it returns errParked instead, so that the
-// goroutine can end. The result progress is true if the client requested a progress notification.
+// wait blocks until the watch is woken, and reports whether the client has asked for a progress notification.
+//
+// A watch without a w.wake channel does not block. The error errParked then tells the caller to stop running the watch.
 func (w *Watch) wait() (progress bool, err error) {
 	if w.wake == nil {
-		// If the watched keys change often, pause the watch, so that it delivers several revisions at once. Do not set w.state to
-		// parked here, because Wake would then end the pause early.
+		// Pause a busy watch, so that it delivers several revisions at once.
 		if w.pace.busy {
 			isPaused := w.set.woken.pause(w)
 			if isPaused {
+				// Leave w.state unchanged, so that Wake does not end the pause early.
 				return false, errParked
 			}
 		}

@@ -136,15 +136,13 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// follow runs periodically on a follower. It discards the state of the hash comparison, which only a leader makes.
-//
-// The exception is c.disputedAt, which says that the hashes had no majority while this member was the leader. It stays set until an
-// alarm records the mismatch. Otherwise, this member could spread wrong data after being elected again.
+// follow runs periodically on a follower. It resets the state that only a leader needs for comparing hashes.
 func (c *Checker) follow() {
 	c.indexes = nil
 	c.noMajority = 0
 	c.lastLogged = ""
 	clear(c.clearFrom)
+	// Remember a hash mismatch until an alarm records it. Otherwise, this member could spread wrong data if it is elected again.
 	recordsDifference := func(a kv.Alarm) bool { return a == NoMajorityAlarm() || a.Type == kv.AlarmDataMismatch }
 	if slices.ContainsFunc(c.cfg.Cluster.Alarms(), recordsDifference) {
 		c.disputedAt.Store(0)
@@ -185,19 +183,16 @@ func (c *Checker) check(ctx context.Context) {
 	}
 }
 
-// checkMembersAhead quarantines each member that has applied entries beyond the cluster's commit index. The majority has lost these
-// entries.
-//
-// Comparing state hashes would reveal the loss only when the cluster reaches the same index again. Comparing terms may never reveal it,
-// because the majority can reuse a term number.
+// checkMembersAhead quarantines each member that has applied entries that the majority has lost. Comparing state hashes would reveal
+// the loss only later, when the cluster reaches the same log index again.
 func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes) {
 	applied := c.cfg.Cluster.LastApplied()
 	ahead := slices.DeleteFunc(slices.Clone(members), func(m kv.Member) bool { return responses[m.ID].LastApplied <= applied })
 	if len(ahead) == 0 {
 		return
 	}
-	// Some members have applied more entries than this leader. This can be normal: followers can apply faster, and a new leader may
-	// exist. So check whether their applied indexes also exceed the commit index that a majority confirms.
+	// A follower may simply apply entries faster than this leader, or follow a newer leader. To rule that out, get a commit index that
+	// a majority confirms.
 	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
@@ -206,6 +201,7 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 	for _, m := range ahead {
 		index := responses[m.ID].LastApplied
+		// Compare indexes, not terms. A majority that has lost data can reuse a term number.
 		if index <= committed {
 			continue
 		}
@@ -218,15 +214,14 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 }
 
-// trackAlarms stores the current applied index in c.clearFrom for each new alarm. Only matching state hashes at this index or later may
-// clear the alarm. Older hashes could be from before the members' data diverged. The exact index of the divergence is unknown if an
-// earlier leader has raised the alarm.
+// trackAlarms records, for each new alarm, the log index from which matching state hashes may clear it.
 func (c *Checker) trackAlarms() {
 	alarms := c.cfg.Cluster.Alarms()
 	applied := c.cfg.Cluster.LastApplied() // after the alarms, so that it includes their entries
 	maps.DeleteFunc(c.clearFrom, func(a kv.Alarm, _ kv.Index) bool { return !slices.Contains(alarms, a) })
 	for _, a := range alarms {
 		if _, known := c.clearFrom[a]; !known {
+			// This leader may not know at which index the data diverged. The current applied index is a safe upper bound.
 			c.clearFrom[a] = applied
 		}
 	}
@@ -237,11 +232,10 @@ func (c *Checker) trackAlarms() {
 // a later one.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
-// trackDispute updates c.disputedAt. A dispute means that no state hash is shared by a majority of the voters. The leader sends no
-// snapshots during a dispute.
+// trackDispute records whether a majority of the voters agrees on the state hash. Without that agreement, the leader sends no
+// snapshots.
 //
-// Call it only for a recent log index. For an old index, few members still have a hash. That would look like a dispute, and block the
-// snapshot that a slow member needs.
+// Pass only a recent log index. Few members still have the hash of an old one, which would look like a disagreement.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -327,17 +321,17 @@ func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
 	c.cfg.Cluster.Quarantine(ctx, m, index)
 }
 
-// raiseAlarm raises an alarm about differing state hashes. The call matters even if the alarm is already active: from now on, the
-// members must agree on a newer hash before the alarm is cleared; see trackAlarms.
+// raiseAlarm raises an alarm about differing state hashes. Call it for each mismatch, even if the alarm is already active.
 func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
+	// Hashes from before this mismatch must not clear the alarm; see trackAlarms.
 	delete(c.clearFrom, a)
 	c.setAlarm(ctx, a, true)
 }
 
-// clearAlarm clears the data mismatch alarm a. The argument "matched" is a log index at which the members had equal state hashes. The
-// alarm stays if matched < c.clearFrom[a], because the data may have diverged after that index.
+// clearAlarm clears a data mismatch alarm after the members' state hashes have matched at the given log index.
 func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
 	from, known := c.clearFrom[a]
+	// A match at an old log index proves nothing, because the data may have diverged later.
 	if known && matched >= from {
 		c.setAlarm(ctx, a, false)
 	}
@@ -405,9 +399,9 @@ func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.I
 	return applied[max(0, len(applied)-majority)]
 }
 
-// indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. They are the given index and, as a
-// fallback, that index rounded down to a multiple of HashInterval. Members keep the hashes at these multiples longer.
+// indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. The highest is the given index.
 func indexesUpTo(last kv.Index) []kv.Index {
+	// A multiple of HashInterval serves as a fallback, because members keep its hash longer.
 	retained := last / HashInterval * HashInterval
 	switch {
 	case last == 0:

@@ -40,10 +40,9 @@ type Deadlines interface {
 	// command is valid only in the given term. The argument max limits the leases and the keys separately. The boolean is true if
 	// another command may be needed.
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
-	// TimeCommand returns a command that only writes the cluster time to the log. The command is valid only in the given term.
+	// TimeCommand returns a command that only writes a timestamp to the log. The command is valid only in the given term.
 	//
-	// It returns nil if the command is unnecessary. This is so if the time of the last applied entry is >= since, or if no lease, key
-	// or token needs the time in order to expire.
+	// It returns nil if nothing is waiting to expire, or if the last applied entry is no older than the given time.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -158,9 +157,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits until the next expiry check, normally for the duration wait. A log entry that is applied in the meantime can make
-// something expire sooner. In that case, the remaining time is set to Config.Interval. Waits of at most Config.Interval are never
-// changed.
+// sleep waits for the given duration, until the next expiry check. A newly applied log entry cuts a long wait short.
 func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-chan struct{}) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -171,6 +168,7 @@ func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-ch
 		case <-timer.C:
 			return nil
 		case <-activity:
+			// The new log entry may have set an earlier deadline, so check again soon.
 			timer.Reset(s.cfg.Interval)
 		}
 	}
