@@ -97,12 +97,14 @@ var (
 // They do not reveal the token.
 func (id TokenID) String() string { return hex.EncodeToString(id[:8]) }
 
-// Predefined roles without access to keys. The comment beside each role names its
-// [Right]. Access tokens can always have these roles. Before a user can have such a
-// role, add it with [RoleStore.AddRole].
+// Predefined roles. Each grants one [Right], and no access to keys.
 //
-// A caller with [AuthAdminRole] cannot gain the role root. Only root can disable
-// authentication, grant the role root, and change users and tokens that have it.
+// Access tokens can use these roles at once. To give one to a user, first create it with [RoleStore.AddRole].
+//
+// A caller with [AuthAdminRole] cannot make itself root. Only root can:
+//   - disable authentication
+//   - grant the root role
+//   - change users and tokens that have the root role
 const (
 	ClusterRole   = "concord:cluster"   // [ManageCluster]
 	AuthAdminRole = "concord:auth"      // [ManageAuth]
@@ -142,13 +144,10 @@ type AccessToken struct {
 	// request with the token, rounded down to an hour. It is zero if that member
 	// has received no such request since its start.
 	LastUsed time.Time
-	// Machine is set only for the root token of a machine, and names that machine.
-	//
-	// Creator is the [Caller.User] that created the token.
-	//
-	// Origin names the machine whose root token created this token, directly or indirectly, if there is one.
-	//
-	// All three are empty for tokens created below feature level 3.
+	// These fields say where the token comes from. All are empty for tokens created below feature level 3.
+	//   - Machine names a host if this is that host's root token. Otherwise it is empty.
+	//   - Creator is the [Caller.User] that created the token.
+	//   - Origin names the host whose root token created this token, directly or through other tokens. It is empty if there is none.
 	Machine, Creator, Origin string
 	// Limits is set by [CallerAdmin.ChangeToken].
 	Limits TokenLimits
@@ -168,10 +167,9 @@ type NewAccessToken struct {
 	// TTL is the lifetime of the token in cluster time, at most [MaxTTL]. 0 means that
 	// the token does not expire.
 	TTL time.Duration
-	// Machine, if set, makes this token the root token of the named machine. The token must have the role root and no TTL.
+	// Machine optionally names a host, and makes this token that host's root token. The token must then have the root role and no TTL.
 	//
-	// If the token already exists but belongs to no machine, the request only assigns it to this machine. Clusters below feature level
-	// 3 ignore this field.
+	// If the token already exists without a Machine, the request sets only this field. Clusters below feature level 3 ignore the field.
 	Machine string
 }
 

@@ -104,8 +104,9 @@ type StoredBackupSchedule struct {
 	Paused bool
 	// Marker names a file that must exist in the backup directory. Without this file, members do not use the directory.
 	//
-	// The field also encodes two unrelated facts. For S3, it can mark a provider other than AWS (since feature level 4). After a
-	// restore, the suffix ".encrypted" says that the restored backup was encrypted.
+	// The field has two other uses:
+	//   - For an S3 destination, it can say that the provider is not AWS (since feature level 4).
+	//   - After the restore of an encrypted backup, it ends with ".encrypted".
 	Marker string
 }
 

@@ -13,8 +13,8 @@ import (
 //
 // Do not add fields. Package internal/keys/wiring describes the one way to add a function of a member.
 type Capabilities struct {
-	// Owner is the store or cluster that these capabilities describe. A wrapper that embeds a store inherits the store's Capabilities
-	// method. [CapabilitiesOf] detects such a wrapper because it differs from Owner.
+	// Owner is the store or cluster that these capabilities describe. [CapabilitiesOf] uses it to tell the store itself from a wrapper
+	// that only embeds the store.
 	Owner any
 
 	// Auth stores users and roles, and checks the permissions of clients. If Auth is nil,
@@ -59,10 +59,8 @@ type Capabilities struct {
 	PeerScheme func() string
 	// Backup writes a backup in Concord's format. If it returns an error, the backup is incomplete.
 	Backup func(ctx context.Context, w io.Writer) error
-	// RevisionAt returns the latest revision that is known to have existed at a past cluster time. The result can be a few seconds too
-	// old. It is 0 if the revision is unknown or compacted.
-	//
-	// For example, to get the revision of one hour ago, pass the current cluster time minus one hour.
+	// RevisionAt returns the revision that the store had at a past time, as measured by the cluster's clock ([Time]). The result can be
+	// a few seconds too old. It is 0 if the revision is unknown or compacted.
 	RevisionAt func(Time) Revision
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.

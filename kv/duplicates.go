@@ -17,10 +17,11 @@ type change struct {
 	nested bool
 }
 
-// checkDuplicates returns ErrDuplicateKey if a branch of t changes a key twice. There are two
-// exceptions, as in etcd (server/etcdserver/api/v3rpc/key.go, checkIntervals). First, a nested
-// transaction may delete a key that an earlier nested transaction puts. Second, if an operation
-// deletes a range without an upper bound, any other operation may put a key in this range.
+// checkDuplicates returns ErrDuplicateKey if a branch of t changes a key twice. Like etcd, it allows two exceptions:
+//   - A nested transaction puts a key, and a later nested transaction deletes it.
+//   - A put falls into a deleted range that has no upper bound.
+//
+// Source: etcd, server/etcdserver/api/v3rpc/key.go, checkIntervals.
 func checkDuplicates(t *Txn) error {
 	for _, ops := range [...][]Op{t.Success, t.Failure} {
 		if _, err := branchChanges(ops); err != nil {
@@ -103,19 +104,16 @@ func conflict(changes []change) bool {
 	return false
 }
 
-// order returns the position of the nested transaction that contains the delete c, or -1 if c is not nested.
-//
-// A deleteHeap sorts by this position, because it decides which puts conflict with c: a nested transaction may delete a key that an
-// earlier nested transaction puts. See checkDuplicates.
+// order returns the sort key of a delete operation in a deleteHeap. Deletes that can conflict with more puts sort first.
 func (c *change) order() int {
 	if c.nested {
+		// A nested delete does not conflict with the puts of earlier nested transactions; see checkDuplicates.
 		return c.op
 	}
 	return -1
 }
 
-// deleteHeap is a min-heap of delete operations, ordered by [change.order]. While [conflict] scans the puts in key order, the heap
-// holds the deletes that may still overlap a put.
+// deleteHeap holds the delete operations that [conflict] must still compare with puts. It is a min-heap, ordered by [change.order].
 type deleteHeap []*change
 
 func (h deleteHeap) Len() int           { return len(h) }

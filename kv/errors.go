@@ -122,8 +122,8 @@ var (
 		Code:    ResourceExhausted,
 		Message: "no space left for writes; delete keys, compact or raise the limit; nothing was done",
 	}
-	// ErrNoMemory: too many voters have reached their memory limit, so that the others are not a majority. The cluster rejects writes
-	// that add data until memory is free again. Reads, deletes, compactions and the expiry of leases continue.
+	// ErrNoMemory means that fewer than a majority of the voters are below their memory limit. The cluster rejects writes that add data
+	// until memory is free again. Reads, deletes, compactions and the expiry of leases continue.
 	ErrNoMemory = &Error{
 		Code: ResourceExhausted, Err: ErrNoSpace,
 		Message: "memory limit reached: writes that add data are rejected; delete keys or raise the memory limit",

@@ -155,8 +155,7 @@ func (m *MemberOverview) Findings() []Finding {
 
 func (o *Overview) dataFindings() (all findings) {
 	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
-	// If the cluster has lost writes that a member still has, this member reports "lost_writes". Do not report the resulting data
-	// mismatch as a second problem.
+	// Lost writes also cause a data mismatch between members. Do not report that mismatch as a second problem.
 	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
 	for _, a := range o.Alarms {
 		subject := "the cluster"

@@ -21,8 +21,7 @@ type Health struct {
 	// Survives is the number of voters that can still fail without an interruption of the
 	// service. It is -1 if there is no leader or no majority.
 	Survives int
-	// Unknown is true if the health of the voters is unknown, because no working leader has reported it. [Health.Survives] is then 0
-	// (no voter may fail) or -1 (no leader or no majority).
+	// Unknown is true if no working leader has reported the health of the voters. [Health.Survives] is then at most 0.
 	Unknown bool
 }
 

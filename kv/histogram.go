@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// A [DurationHistogram] has nine bucket bounds per octave, that is, between a duration and its double. Eight of them are powers of
-// 2^(1/8) seconds, as in Prometheus (source: "Native Histograms", schema 3). The ninth is a round value: 1 ms, 2 ms, 4 ms and so on.
+// A [DurationHistogram] has nine bucket bounds for each doubling of the duration (an octave):
+//   - Eight are powers of 2^(1/8) seconds, as in Prometheus ("Native Histograms", schema 3).
+//   - One is a round value, such as 1 ms, 2 ms or 4 ms.
 const (
 	boundsPerOctave = 9
 	// The bucket bounds are between 2^firstOctave seconds, about 1 µs, and 2^lastOctave seconds, 64 s.

@@ -24,9 +24,11 @@ type History interface {
 	// another gap. The caller needs the right [AnyUser]. The read is linearizable.
 	RevisionAtTime(ctx context.Context, t time.Time) (Revision, error)
 
-	// HistoryStatus returns the settings, and the state of the journal of this member. The caller needs the right [AnyUser]. The read is
-	// linearizable. A caller without the right [ManageCluster] sees only those prefixes of [HistorySettings.Exclude] in which it has a
-	// permission.
+	// HistoryStatus returns the history settings, and the state of this member's recorded history. The read is linearizable, and needs
+	// the [AnyUser] right.
+	//
+	// Only callers with the [ManageCluster] right see all of [HistorySettings.Exclude]. Other callers see just the prefixes in which
+	// they have a permission.
 	HistoryStatus(ctx context.Context) (HistoryStatus, error)
 	// ChangeHistory applies the non-nil fields of c. The caller needs the right [ManageCluster].
 	//
@@ -91,8 +93,8 @@ type HistoryStatus struct {
 	// Started is the time of that event, or zero while history is disabled.
 	Start   Revision
 	Started time.Time
-	// Oldest is the time of the oldest key change in this member's history, or zero if there is none. Only ordinary changes
-	// ([SeriesMain]) count, not frequent automatic writes.
+	// Oldest is the time of the oldest key change that this member has recorded, or zero if there is none. It ignores frequent
+	// automatic writes, which are recorded separately; see [SeriesMain].
 	Oldest time.Time
 	// Gaps contains all ranges of revisions for which the journal of this member lacks records, newest first.
 	Gaps    []HistoryGap
@@ -104,17 +106,21 @@ type JournalStats struct {
 	Enabled bool
 	// Bytes is the size of the journal on disk, and Limit the maximum size on this member.
 	Bytes, Limit int64
-	// Records is the number of stored records. Missing is the number of records in gaps with the reason
-	// [GapMissing]. Waiting is the number of records that wait to be written.
+	// These fields count the records in this member's history:
+	//   - Records: the stored records
+	//   - Missing: the records that the member should have, but lacks; see [GapMissing]
+	//   - Waiting: the records that are not written yet
 	Records, Missing, Waiting int64
 	// Copied is the number of records that were copied from other members. Errors is the number of failed writes
 	// and damaged files.
 	Copied, Errors uint64
 }
 
-// PurgeResult is the result of [History.Purge]. No member returns the purged values from its journal any more.
-// Copies remain in backups, in the snapshots and the Raft log until these are replaced, and in memory until
-// the next compaction.
+// PurgeResult is the result of [History.Purge]. No member returns the purged values from its recorded history any more. The values
+// still exist:
+//   - in backups
+//   - in snapshots and the Raft log, until those are replaced
+//   - in memory, until the next compaction
 type PurgeResult struct {
 	// Header.Revision is the revision up to which values were purged from the history, inclusive.
 	Header

@@ -92,11 +92,11 @@ func (c *authorContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// WithAuthor returns a context whose changes are recorded with the author a, instead of any author in ctx. This covers changes of keys,
-// users, members and settings.
+// WithAuthor returns a context that tells the store who is making a change. The store records this [Author] with changes of keys,
+// users, members and settings. It replaces any Author already in ctx.
 //
-// A server ignores a.Interface and a.Address from its clients, and sets them itself. If a context has neither an author nor a [Caller],
-// the member records [InterfaceEmbedded].
+// Network clients cannot choose [Author.Interface] or [Author.Address]; the server sets both. A change without an Author or a [Caller]
+// is recorded as coming from [InterfaceEmbedded].
 func WithAuthor(ctx context.Context, a Author) context.Context {
 	a.User = ""
 	return &authorContext{ctx, a}

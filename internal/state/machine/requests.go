@@ -45,10 +45,11 @@ const (
 // between members, but do not affect any result.
 type requestResults struct {
 	byID map[[16]byte]int32
-	// windows and ring are indexed by client number. A window holds the results of one client's recent requests. Call writableWindow
-	// before changing a window, because a snapshot may still be reading it.
+	// The recent request results of each client, indexed by client number. Modify them only through writableWindow, because a snapshot
+	// may still be reading them.
 	windows []*window
-	ring    []ringLinks
+	// ring orders the clients by their last activity. It is also indexed by client number.
+	ring []ringLinks
 	// oldestWithResults is the number of the least recently active client whose request results are still retained; 0 means none.
 	oldestWithResults int32
 	lastFound         int32 // the result of the last clientNumber, or 0
@@ -69,9 +70,9 @@ type ringLinks struct{ older, newer int32 }
 // window contains the results of one client's recent requests, to answer repeated requests.
 type window struct {
 	id [16]byte
-	// These fields are sequence numbers of requests. A request with a number <= floor is rejected, because its result may have been
-	// discarded. Any other request is a retry if its result is stored, and is new otherwise. "highest" is the largest number applied so
-	// far.
+	// These fields are request sequence numbers:
+	//   - floor: requests up to this number are rejected, because their results may have been discarded.
+	//   - highest: the largest number applied so far.
 	floor, highest uint64
 	lastUpdate     kv.Time // when the last result was recorded
 	updateNumber   uint64  // requestResults.recorded at that time
@@ -82,11 +83,11 @@ type window struct {
 	epoch uint64 // requestResults.epoch when the window was created
 }
 
-// slot stores one encoded request result and fills one cache line of 64 bytes. The result is in the
-// field small if it fits, and otherwise in the field large.
+// slot stores the encoded result of one request. It fills one cache line of 64 bytes.
 type slot struct {
-	seq      uint64 // 0 if the slot is empty
-	time     kv.Time
+	seq  uint64 // 0 if the slot is empty
+	time kv.Time
+	// This string holds the result only if it does not fit into the array below.
 	large    string
 	smallLen uint8
 	small    [maxSmallResultBytes]byte
@@ -141,8 +142,7 @@ func (r *requestResults) clientNumber(id *[16]byte) int32 {
 	return c
 }
 
-// find returns the stored result of a repeated request, or nil if the request is new. It returns an error if the result may have been
-// discarded. It also returns an error for a new client if there are already r.maxClients recently active clients.
+// find returns the stored result of a retried request, or nil if the request is new. After an error, the request must not run.
 func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, error) {
 	c := r.clientNumber(&id.Client)
 	if c == 0 {
@@ -157,6 +157,7 @@ func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, erro
 	}
 	w := r.windows[c]
 	if id.Seq <= w.floor {
+		// The request may already have run, but its result is no longer stored.
 		return nil, kv.ErrRequestTooOld
 	}
 	if len(w.slots) == 0 {

@@ -168,8 +168,7 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 	return c, nil
 }
 
-// hasSection reports whether the next section of the snapshot has the given tag. For tags <= tagBackups, the snapshot's format version
-// gives the answer. Sections with higher tags are optional, so hasSection peeks at the next byte.
+// hasSection reports whether the next section of the snapshot has the given tag.
 func (s *sectionReader) hasSection(tag byte) bool {
 	switch {
 	case tag == tagAuth:
@@ -179,6 +178,7 @@ func (s *sectionReader) hasSection(tag byte) bool {
 	case tag == tagBackups:
 		return s.version > level2Snapshot
 	case tag > tagBackups:
+		// These sections are optional, so the format version is not enough. Peek at the next byte.
 		return s.version > level2Snapshot && s.startsWith(tag)
 	}
 	return true

@@ -16,12 +16,12 @@ const (
 	sampleTime  = 2000    // milliseconds after which a new sample is added
 )
 
-// revisionSample records which revision was current at a cluster time. The field written is the
-// total size in bytes of all key versions written up to that revision.
+// revisionSample records the store's revision at one point in time.
 type revisionSample struct {
 	time     kv.Time
 	revision kv.Revision
-	written  int64
+	// The total size in bytes of all key versions written up to this revision.
+	written int64
 }
 
 // isRecent reports whether the sample x is younger than [sampleTime], and less than [sampleBytes] has been written since x was taken.
@@ -36,13 +36,14 @@ type revisionSamples struct {
 	list []revisionSample
 }
 
-// add stores a sample of the current revision and time, if the revision has changed. If samples arrive too fast, the new one overwrites
-// the previous one; see [revisionSample.isRecent]. The newest revision thus always has a sample, even if the store then becomes idle.
+// add stores a sample of the current revision and time, if the revision has changed.
 func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	n := len(s.list)
 	if n > 0 && rev == s.list[n-1].revision {
 		return
 	}
+	// If samples arrive too fast, overwrite the last one. Dropping the new one could leave an idle store without a sample of its newest
+	// revision.
 	if n > 1 && s.list[n-2].isRecent(now, written) {
 		s.list[n-1] = revisionSample{time: now, revision: rev, written: written}
 		return

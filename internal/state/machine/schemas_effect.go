@@ -17,10 +17,10 @@ import (
 // copies the table of schemas.
 const maxSchemaChanges = 100
 
-// Effect describes which schemas a transaction changes, and which keys it writes under strict schemas.
+// Effect describes the changes of a transaction that matter for schema validation.
 //
-// A member validates the Effect before it proposes the transaction. Other writes can make this validation ([Verdict]) outdated. To
-// detect that, the state machine computes the Effect again, and compares the hashes in Effect.Basis.
+// It is computed before the transaction is proposed, and again when it is applied. If [Effect.Basis] differs between the two, the
+// validation is outdated.
 type Effect struct {
 	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets or removes.
 	Schemas *Schemas
@@ -28,11 +28,12 @@ type Effect struct {
 	// Strict lists the affected schemas that have the option [kv.Schema.Strict]. A schema is affected if the transaction sets it, or
 	// writes a key under its prefix.
 	Strict []*Schema
-	// Basis is a hash of the state on which the transaction's schema validation depends. If it changes, the validation must be
-	// repeated. It is 0 if Changes and Strict are empty.
+	// Basis detects an outdated schema validation: if it changes, the transaction must be validated again. It is a hash of:
+	//   - the revision of the schemas
+	//   - the results of the transaction's comparisons
+	//   - the version of the keys under each schema in [Effect.Strict]
 	//
-	// The hash covers the revision of the schemas, the results of the transaction's comparisons, and the version of the keys under each
-	// schema in Strict.
+	// It is 0 if [Effect.Changes] and [Effect.Strict] are empty.
 	Basis  uint64
 	writes []*kv.Op
 }
@@ -69,16 +70,14 @@ func (s *Schemas) Concern(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.For(op) != nil || s.strictFor(nil, op) != nil
 }
 
-// CheckSchemaOwner returns nil if the caller may change the schema of a key prefix. This needs [kv.ManageCluster], or a write
-// permission that is limited to the keys that store schemas.
-//
-// A write permission for all keys is not enough. Otherwise, the upgrade to feature level 4 would give existing users control over
-// schemas.
+// CheckSchemaOwner returns nil if the caller may change the schema of a key prefix.
 func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 	err := caller.CheckRight(kv.ManageCluster)
 	if err == nil {
 		return nil
 	}
+	// Accept a write permission only if it is limited to the keys that store schemas. If wider permissions counted, the upgrade to
+	// feature level 4 would give existing users control over schemas.
 	mayWrite := func(key string) bool { return caller.CheckKeys(kv.WriteAccess, []byte(key), nil) == nil }
 	outsideSchemas := schemakey.Prefix[:len(schemakey.Prefix)-1] // only a wider permission includes this key
 	if mayWrite(schemakey.Prefix+prefix) && !mayWrite(outsideSchemas) {
@@ -159,11 +158,10 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// Deleting the key that stores a schema normally removes the schema. But a schema from before feature level 4 already existed
-	// without a key. Undoing the creation of its key must therefore keep the schema. Any transaction with comparisons is treated as a
-	// possible undo.
+	// A transaction with comparisons may be an undo. An undo must not remove a schema that is older than the key that stores it.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
+		// Before feature level 4, schemas were not stored in keys. A schema from that time is older than its key.
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0
 		switch {
 		case createdTogether: // remove the schema
@@ -186,8 +184,8 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	return nil
 }
 
-// After predicts which keys and values will exist under prefix once the writes in e are applied. It returns one put per key, sorted by
-// key. The result can be incomplete if it exceeds the size limits for a strict schema.
+// After predicts the keys and values under prefix once the given writes are applied. It returns one put per key, sorted by key. A
+// result that exceeds [kv.MaxStrictKeys] or [kv.MaxStrictBytes] can be incomplete.
 func (v View) After(e *Effect, prefix string) []kv.Op {
 	keys := map[string]kv.Op{}
 	gone := map[string]bool{}

@@ -32,12 +32,12 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		// Reject a request that reuses the ID of a different request. Here, t.ID.Client identifies a single request, and t.ID.Seq is a
-		// hash of its content; see package requestid. A real retry therefore has the same Seq as the first attempt.
+		// Reject a request that reuses an ID with different content. Here, t.ID.Client is the request's ID, and t.ID.Seq is a hash of
+		// its content; see package requestid.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
-			// This is a retry, and the first attempt ran before the cluster reached feature level 4. Its result was saved with Seq 1
-			// instead of the hash. Use Seq 1 too, so that the retry gets that result and does not run again.
+			// Before feature level 4, results were saved with Seq 1. Look up this retry under that number, so that it does not run
+			// twice.
 			t.ID.Seq = 1
 		case used != 0 && used != t.ID.Seq:
 			return requestid.ErrReused

@@ -23,8 +23,7 @@ const (
 	MaxUploadBytes = 512 << 20
 	// MaxUploads limits the number of uploads.
 	MaxUploads = 1024
-	// uploadTimeout applies to a large value that is uploaded in pieces. The pieces are discarded if no new one arrives for this many
-	// milliseconds of cluster time.
+	// uploadTimeout is how long an unfinished upload is kept after its latest piece, in milliseconds of [kv.Time].
 	uploadTimeout = 60_000
 )
 
@@ -118,8 +117,7 @@ func (s span) end() uint64 { return s.offset + uint64(len(s.data)) }
 
 type upload struct {
 	id UploadID
-	// buf is allocated with the size of the whole upload when the first piece arrives. Other
-	// uploads therefore cannot take the space that the later pieces need. Received bytes never
+	// buf holds the uploaded data. It has its full size from the start, so later pieces cannot run out of space. Received bytes never
 	// change, so a snapshot can read them at any time.
 	buf []byte
 	// spans lists the received ranges of buf, sorted and merged. It is replaced, never modified.

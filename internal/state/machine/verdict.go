@@ -11,11 +11,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// flagVerdict is set if the body of a put or a transaction ends with a [Verdict], which needs feature level 3.
-//
-//	verdict = bits allowance (1 byte each) schemas n position… [basis]
-//
-// The constants below define the bits.
+// flagVerdict is set if a put or a transaction ends with the result of its schema check ([Verdict]). It needs feature level 3. The
+// Verdict is encoded in this order:
+//   - the flag bits defined below (1 byte)
+//   - Allowance (1 byte)
+//   - Schemas (uvarint)
+//   - the length of Invalid, and then its elements (uvarints)
+//   - Basis (uvarint), only if verdictHasBasis is set
 const flagVerdict = 1 << 6
 
 // The flag bits of an encoded [Verdict]. The bits after verdictOverride need feature level 4.
@@ -45,12 +47,12 @@ type Verdict struct {
 	Rejected bool
 }
 
-// ErrSchemasChanged means that a write must be validated again, because its validation result ([Verdict]) is outdated. This happens if
-// the schema changes before the write is applied. With a strict schema, a change of any key under its prefix has the same effect.
+// ErrSchemasChanged means that a write must be validated again. Since its validation, the schema or other data that the validation
+// depends on has changed.
 var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
 
-// InvalidWrite is the error for a transaction that violates a schema. InvalidWrite(i) blames the write at index i of [Verdict.Invalid].
-// If i equals the length of that slice, it blames the whole transaction; see [Verdict.Rejected].
+// InvalidWrite is the error for a write that violates a schema. Its value is an index into [Verdict.Invalid]. The value
+// len(Verdict.Invalid) means that the transaction was rejected as a whole.
 type InvalidWrite int
 
 func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
@@ -134,10 +136,10 @@ func (c *config) hasRule(key []byte) bool {
 	return c.quotas.of(key) != nil || c.schemas.table.of(key) != nil || schemakey.Is(key)
 }
 
-// checkSchemas returns an error if t would violate a schema. It relies on m.verdict, the validation result from the member that
-// proposed t. It also fails if that result is outdated. If the client has asked to bypass the schemas ([Verdict.Override]),
-// checkSchemas returns the writes that bypass one.
+// checkSchemas returns an error if t would violate a schema. It also returns the writes that bypass a schema at the client's request;
+// see [Verdict.Override].
 func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []*kv.Op, _ error) {
+	// The proposing member has already validated t. Trust its result (m.verdict), unless that result is outdated.
 	switch {
 	case e.Basis != m.verdict.Basis:
 		return nil, ErrSchemasChanged

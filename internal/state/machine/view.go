@@ -22,9 +22,8 @@ type View struct {
 
 // View returns a view of the keys after the last applied entry. Any goroutine may call it.
 func (m *Machine) View() View {
-	// Read the cluster time before the keys. If an entry is applied between the two reads, the time
-	// is older than the keys, and remaining TTLs only appear slightly too long. In the opposite
-	// order, the view could contain keys that have already expired at the time of the view.
+	// Read the clock before the keys. In the opposite order, the view could show keys that have already expired by its clock. In this
+	// order, TTLs at worst appear slightly too long.
 	now := kv.Time(m.clusterTime.Load())
 	m.lockKeys()
 	keys := m.store.View()
@@ -126,10 +125,10 @@ func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {
 	return res, err
 }
 
-// add adds the size of a result to r.total. It calls r.reserve only if the total has grown by more
-// than an eighth since the last call. Many small results therefore need only a few calls.
+// add counts the bytes of one more result, and reserves memory for the total.
 func (r *viewReader) add(bytes int64) error {
 	r.total += bytes
+	// Reserve memory in steps, so that many small results need only a few calls.
 	if r.total > r.reserved+max(minReserve, r.reserved/8) {
 		r.err = r.reserve(r.total)
 		r.reserved = r.total
@@ -161,9 +160,8 @@ func (r *viewReader) Ascend(key, end []byte, yield func(mvcc.Record) bool) {
 	}
 }
 
-// ReserveResult estimates the size of the result of t in bytes. If the size is not 0, it passes the
-// size to t.Reserve. Call ReserveResult before a write transaction runs, because the size of its
-// result cannot be limited while it runs.
+// ReserveResult reserves memory for the estimated result of a write transaction, by calling t.Reserve. Call it before the transaction
+// runs, because the result's size cannot be limited later.
 func (v View) ReserveResult(t *kv.Txn) error {
 	if t.Reserve == nil {
 		return nil

@@ -144,9 +144,10 @@ func (v View) event(k keyRecord, c version, prev bool) (ev kv.Event) {
 	return ev
 }
 
-// previous returns the key's version at the revision just before the change c. ok is false if the key did not exist then, or if that
-// revision is compacted. Compacted versions are never returned, because other members may already have freed them.
+// previous returns the version that a key had just before the given change. ok is false if the key did not exist then, or if that
+// revision is compacted.
 func (v View) previous(c version) (p version, ok bool) {
+	// All members must give the same answer, and some may already have freed the compacted version.
 	if c.mod() <= v.compacted {
 		return p, false
 	}

@@ -10,42 +10,44 @@ const (
 	// maxChainWalk limits the cost of defragmenting memory. To move a key or one of its versions, compaction must walk the key's linked
 	// list of versions. If the walk needs more than maxChainWalk steps, the move is postponed.
 	maxChainWalk = 128
-	// stuckRevisions applies if a memory page cannot be freed, because one of its records cannot be moved. The store tries again after
-	// it has compacted this many further revisions.
+	// stuckRevisions is the retry delay after a failed attempt to free a memory page. It is measured in compacted revisions.
 	stuckRevisions = 1024
-	// Compaction defragments the store's memory when obsolete records exceed two thresholds: minDeadBytes, and 1/deadShare of the
-	// memory for keys and versions. The fraction 1/7 is a compromise. It limits the memory overhead to 17%, yet few records must be
-	// moved under a steady load.
-	deadShare    = 7
+	// Compaction defragments memory when more than 1/deadShare of the memory for keys and versions is garbage. The value 7 limits the
+	// overhead to 17% without moving many records.
+	deadShare = 7
+	// Less garbage than minDeadBytes is not worth defragmenting.
 	minDeadBytes = 2 * pageSize
-	// tightDeadShare replaces deadShare when the memory use exceeds Options.TightBytes. Memory is then defragmented as soon as 1/40 of
-	// it holds obsolete records. Waiting longer could keep the member at its memory limit, and block writes.
+	// When memory use exceeds Options.TightBytes, defragmentation starts early: as soon as 1/tightDeadShare of the memory is garbage.
+	// Waiting longer could block writes at the memory limit.
 	tightDeadShare = 40
 )
 
 // compaction records the progress of freeing compacted history. Only the writer uses it.
 type compaction struct {
-	// The revision of a compaction moves through three fields; 0 means none. SetCompacted stores it in "queued". It then waits in
-	// "pending" until no open view can read older revisions. Finally it moves to "target", and removeHistory frees the older history.
+	// These compaction revisions wait to be processed; 0 means none. SetCompacted sets "queued". The revision then waits in "pending"
+	// until no open view can read older revisions.
 	queued, pending kv.Revision
 	pendingEpoch    uint64
-	target          kv.Revision
+	// removeHistory may free the history before this revision; 0 means none.
+	target kv.Revision
 
-	// removeHistory works in steps, and these fields say where it continues. The field "next" is the revision. nextVersion is the
-	// position among the key versions of that revision. withTombstones says whether the revision's tombstones are freed too.
-	next           kv.Revision
-	nextVersion    int
+	// The revision at which the next call of removeHistory continues.
+	next kv.Revision
+	// nextVersion is how many key versions of that revision are already done.
+	nextVersion int
+	// withTombstones is true if the tombstones of that revision are freed too.
 	withTombstones bool
 	prunedRevision kv.Revision // last revision that is done except for its tombstones
 
 	// dead is the total size in bytes of the records that are no longer needed, in key pages and
 	// version pages. It does not include pages that are already waiting to be freed.
 	dead int64
-	// Compaction frees a memory page by moving its live records to other pages. "evacuating" is the slot number of that page, or 0 for
-	// none. "offset" is the position of the next record to move. "stuck" is true if a record could not be moved.
+	// The slot number of the memory page that compaction is emptying, or 0 for none.
 	evacuating uint32
-	offset     uint32
-	stuck      bool
+	// The position in that page of the next record to move.
+	offset uint32
+	// True if a record could not be moved out of that page.
+	stuck bool
 	// If compaction finds no memory page to free, it stops searching for a while. It searches again once there are retryAtDead bytes of
 	// garbage, or compaction has reached retryAtRevision.
 	retryAtDead     int64
@@ -113,13 +115,12 @@ func (s *Store) CompactStep(budget int) (more bool) {
 	return moreToCompact || moreBefore || moreAfter
 }
 
-// removeHistory frees the versions that a compaction at revision R = compaction.target makes unreadable. These are the versions
-// replaced at or before R, and the tombstones from before R. Everything written at R itself stays, because a watch can still start at
-// R.
+// removeHistory frees the key versions that a compaction at s.compact.target has made unreadable.
 func (s *Store) removeHistory(budget *int) (more bool) {
 	c := &s.compact
 	var buf [1]uint64
 	for c.next <= c.target {
+		// Keep everything written at the target revision itself, even tombstones. A watch can still start there.
 		final := c.next < c.target
 		if !final && c.prunedRevision == c.next {
 			return false
@@ -160,15 +161,11 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	return false
 }
 
-// removeSuperseded takes a version r of a key, and frees the version before it.
-//
-// Set final if r is older than the compacted revision. In that case, the whole key is freed if r deleted the key and no newer version
-// exists.
+// removeSuperseded frees the key version that version r has replaced. Pass final=true if r is older than the compacted revision.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 {
-		// One transaction can write two versions of a key. If it did so at exactly the compacted revision, keep both. A watch can still
-		// start at that revision, and needs both events.
+		// A watch can still start at the compacted revision. If that revision wrote the key twice, the watch needs both versions.
 		stillReadable := !final && s.version(p).mod() == v.mod()
 		if !stillReadable {
 			v.setPrev(0)
@@ -178,6 +175,7 @@ func (s *Store) removeSuperseded(r ref, final bool) {
 	if !final || !v.tombstone() {
 		return
 	}
+	// This version is a compacted tombstone. Free the whole key, unless it was written again.
 	kr := v.key()
 	k := s.key(kr)
 	if k.newest() != r {
@@ -342,10 +340,8 @@ func (s *Store) moveVersion(r ref, v version, size int64) bool {
 	return true
 }
 
-// moveKey moves the record of a key, or of a B-tree separator, to another memory page. It updates all references to the record. It
-// returns false if the key has more than maxChainWalk versions.
-//
-// Running reads may keep using the old copy. That copy still points to the key's newest version at the time of the move.
+// moveKey moves a key record to another memory page, and updates all references to it. It returns false if the key has too many
+// versions to move.
 func (s *Store) moveKey(r ref, k keyRecord) bool {
 	if k.words[1]&keySeparator != 0 {
 		to, _ := writeKey(&s.keys, k.bytes(), 0, keySeparator)
@@ -361,6 +357,7 @@ func (s *Store) moveKey(r ref, k keyRecord) bool {
 		}
 	}
 	key := k.bytes()
+	// Running reads may keep using the old record. It still points to the key's newest version at the time of the move.
 	to, copied := writeKey(&s.keys, key, k.hash(), 0)
 	copied.setNewest(k.newest())
 	for v := k.newest(); v != 0; v = s.version(v).prev() {

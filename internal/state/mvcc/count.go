@@ -93,8 +93,7 @@ const (
 	// countAttempts is how often Store.count tries to get a consistent result while concurrent
 	// transactions create or delete keys.
 	countAttempts = 64
-	// maxCountCorrection limits how many revisions Store.count looks back. It computes a past number of keys as the current number,
-	// minus later creations, plus later deletions. For a revision that is further back, it calls countOld.
+	// maxCountCorrection is how many revisions Store.count can look back before it falls back to countOld.
 	maxCountCorrection = 1024
 )
 
@@ -117,6 +116,7 @@ func (s *Store) count(key, end []byte, rev kv.Revision) (n int64, ok bool) {
 		}
 		n = max(s.tree.liveBefore(last)-s.liveBeforeFirst(key), 0) // negative if end is before key
 		if s.keyCount.Load() == before {
+			// n is the current count. Correct it for the keys that were created or deleted after rev.
 			return n - s.createdAfter(rev, current, key, end), true
 		}
 	}
@@ -130,8 +130,7 @@ type oldCount struct {
 	n        int64
 }
 
-// contains reports whether c, a cached count of keys, covers the range [key, end) at revision rev. The range may start later than the
-// range of c, but must have the same end. c can be nil.
+// contains reports whether the cached count can be reused to count the keys in [key, end) at revision rev. The receiver can be nil.
 func (c *oldCount) contains(key, end []byte, rev kv.Revision) bool {
 	if c == nil || c.rev != rev {
 		return false

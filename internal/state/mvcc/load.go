@@ -45,8 +45,8 @@ type loader struct {
 	builder treeBuilder
 	totals  loadTotals
 	subs    []subChange
-	// This field is the oldest version of the current key that has been loaded so far. The next chunk of the snapshot can contain
-	// further versions of this key.
+	// The oldest version loaded so far for the current key. If the key continues in the next snapshot chunk, its remaining versions are
+	// linked to this one.
 	oldest ref
 }
 
@@ -310,8 +310,8 @@ func (l *loader) addChunk(job *loadChunk) error {
 	return nil
 }
 
-// addContinued links the versions of a key that is split across two snapshot chunks. Versions form a linked list, newest first. The
-// argument is the head of the list in the current chunk. addContinued appends that list to the one from the previous chunk.
+// addContinued handles a key whose versions are split across two snapshot chunks. It links the versions from this chunk to those from
+// the previous one.
 func (l *loader) addContinued(newest ref) error {
 	s := l.s
 	if l.oldest == 0 {

@@ -60,9 +60,10 @@ const (
 // pageInfo contains the allocation state of one memory page. Only the goroutine that writes to the store uses it.
 type pageInfo struct {
 	kind pageKind
-	// The field open is true while new records are allocated from the page. The field evacuating is
-	// true while its live records are moved to other pages. The field retired is true if the page
-	// will be freed as soon as no reader can access it.
+	// The state of the page:
+	//   - open: new records are allocated from it.
+	//   - evacuating: its live records are being moved to other pages.
+	//   - retired: it will be freed as soon as no reader can access it.
 	open, evacuating, retired bool
 	used                      uint32 // allocated bytes, from the start of the page
 	live                      int64  // live bytes; for an open page, its bumpAllocator counts the newest ones

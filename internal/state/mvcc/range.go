@@ -69,8 +69,7 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	return result, err
 }
 
-// countsFromTree reports whether [Store.count] should count the keys for the read r. This avoids a scan of the whole range if r needs
-// only the count, or only the first r.Limit keys.
+// countsFromTree reports whether a range request should get its key count from [Store.count], to avoid scanning the whole range.
 func countsFromTree(r *kv.Range) bool {
 	if len(r.End) == 0 {
 		return false
@@ -92,8 +91,7 @@ type selection struct {
 	scanned int64
 }
 
-// find appends the keys that the request r selects to buffer. It stops early if their number exceeds the last argument. If countAll is
-// true, it keeps scanning after r.Limit is reached, to count all keys in the range.
+// find appends the keys that match the request to buffer. It gives up once len(keys) > most.
 func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVersion, most int) selection {
 	out := selection{keys: buffer}
 	filtered := isFiltered(r)
@@ -114,6 +112,7 @@ func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVe
 		if !sorted || int64(len(out.keys)/2) > r.Limit {
 			s.applyLimit(&out, r)
 		}
+		// Counting and sorting need the whole range, even after r.Limit is reached.
 		needsRest := countAll || sorted || !out.more
 		return len(out.keys) <= most && needsRest
 	})
@@ -139,9 +138,9 @@ func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	found.more = true
 }
 
-// findMany is like [Store.find], but for any number of keys. Only one call runs at a time (s.longList), to limit memory use. This is
-// needed because each call builds a large list of keys before it can reserve memory.
+// findMany is like [Store.find], but for any number of keys.
 func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
+	// The list of keys is built before any memory is reserved for it. To limit memory use, build only one list at a time.
 	s.longList.Lock()
 	defer s.longList.Unlock()
 	var size int64

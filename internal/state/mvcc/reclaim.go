@@ -133,8 +133,7 @@ type nodeAllocator struct {
 	searchAbove int    // number of free nodes from which on to search for sparse pages
 }
 
-// hasSparsePages reports whether it is worth searching for memory pages to free. For this, unused tree nodes must occupy more than one
-// page, and over a quarter of all node memory. [nodeAllocator.postponeSearch] raises this threshold.
+// hasSparsePages reports whether unused tree nodes waste enough memory to justify a search for pages to free.
 func (b *nodeAllocator) hasSparsePages() bool {
 	free, all := int64(len(b.free))*b.size, b.store.mem.kindBytes[b.kind].Load()
 	if free < pageSize/2 {
@@ -143,8 +142,8 @@ func (b *nodeAllocator) hasSparsePages() bool {
 	return free > max(pageSize, all/4) && len(b.free) > b.searchAbove
 }
 
-// postponeSearch delays compaction's next search for memory pages to free, after a search has found none. The delay ends when the free
-// list has grown by more than one page's worth of tree nodes.
+// postponeSearch pauses the search for memory pages to free, until another page's worth of tree nodes is unused. Call it after a search
+// has found nothing.
 func (b *nodeAllocator) postponeSearch() { b.searchAbove = len(b.free) + int(pageSize/b.size) }
 
 func (b *nodeAllocator) alloc() ref {

@@ -156,8 +156,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 		head |= flagSub
 	}
 	size = fixedSize(head) + roundUp8(int64(len(f.value)))
-	// flagLarge must depend only on the value's length, so assume the largest possible header. The real header can shrink when a
-	// snapshot is restored, because snapshots omit some of its fields.
+	// flagLarge must stay the same when the record is restored from a snapshot, although its header can shrink then. So use the maximum
+	// header size here, not the real one.
 	if roundUp8(int64(len(f.value)))+maxVersionHeader >= largeRecord {
 		head |= flagLarge
 		size += 8
@@ -165,8 +165,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 	return head, size
 }
 
-// writeFields writes the record of one key version at address p. The caller must set the links to other records, which are in the first
-// two 64-bit words. The value f.value is copied only if it is not already in place.
+// writeFields writes the record of one key version at address p. The caller must then fill in the links to other records (the first two
+// 64-bit words).
 func writeFields(p unsafe.Pointer, head uint64, mod kv.Revision, f *fields) {
 	v, at := version{words: (*[8]uint64)(p)}, 3
 	put := func(x uint64) {

@@ -23,8 +23,8 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	s := v.store
 	var buf [1]uint64
 	refs := s.entryRefs(s.index.get(rev), &buf)
-	// If the transaction has changed a key several times, only the last change counts. Number the transaction's keys 0, 1, 2 and so on.
-	// If key n was changed several times, its last change is refs[replaced[n]].
+	// If the transaction has changed a key several times, only the last change counts. This map leads from the key's position in the
+	// transaction to the index of its last change in refs.
 	var replaced map[int64]int
 	c.Total = 1
 	if len(refs) > 1 {

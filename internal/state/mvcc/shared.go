@@ -19,8 +19,7 @@ type recentEvent struct {
 	event   weak.Pointer[kv.SharedEvent]
 }
 
-// get returns the watch event for one version (c) of a key (k) from the cache. On a cache miss, it calls create and caches the result.
-// r is the address of the version in the store's memory.
+// get returns the cached watch event for the key version stored at address r. On a cache miss, it calls create and caches the result.
 func (t *sharedEvents) get(r ref, k keyRecord, c version, prev bool, create func() kv.Event) *kv.SharedEvent {
 	slot := &t[(uint64(c.mod())+uint64(k.hash()))%uint64(len(t))] // consecutive changes of a key use different slots
 	if e := slot.Load(); e != nil && e.version == r && e.prev == prev {

@@ -131,11 +131,10 @@ func (s *Store) CompactRevision() kv.Revision { return kv.Revision(s.compacted.L
 // Hub returns the registry of watchers.
 func (s *Store) Hub() *Hub { return s.hub }
 
-// AdvanceRevision sets the current revision to rev, which must be higher. It changes no keys. A
-// cluster that is restored from a backup uses it to start above the revisions of the old cluster.
+// AdvanceRevision jumps to a higher revision without changing any keys. A restored cluster uses it to start above the revisions of the
+// old cluster.
 //
-// Earlier revisions become compacted, but their memory is not freed. The caller should therefore
-// write the state to a snapshot immediately.
+// It marks all earlier revisions as compacted, but does not free their memory. Use it only just before writing a snapshot.
 func (s *Store) AdvanceRevision(rev kv.Revision) {
 	if rev <= s.Revision() || s.tx.open {
 		panic("mvcc: AdvanceRevision to a lower revision or during a transaction")

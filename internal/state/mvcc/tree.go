@@ -74,8 +74,8 @@ type tree struct {
 func permCount(p uint64) int     { return int(p & 15) }
 func permAt(p uint64, i int) int { return int(p >> (4 + 4*i) & 15) }
 
-// permInsert adds a key to p, which encodes the sort order of a leaf's keys; see leaf.perm. The new key gets position i in this order.
-// The last argument is the key's index in the unsorted array leaf.refs.
+// permInsert inserts the key leaf.refs[place] at position i of a leaf's sort order. It takes and returns the order in the encoding of
+// leaf.perm.
 func permInsert(p uint64, i, place int) uint64 {
 	low := uint64(1)<<(4+4*i) - 1
 	return (p&low | p&^low<<4 | uint64(place)<<(4+4*i)) + 1
@@ -208,8 +208,8 @@ type path struct {
 	leaf    ref
 }
 
-// descend walks from the root to the leaf for the given key, and records the path in p. It ends early if it reaches the node "stop". In
-// that case, p.leaf is that node, even if it is not a leaf.
+// descend walks from the root to the leaf for the given key, and records the path in p. To end the walk at an inner node instead, pass
+// that node as the second argument.
 func (t *tree) descend(key []byte, stop ref, p *path) {
 	r, height := t.rootAndHeight()
 	p.depth = 0
@@ -231,6 +231,7 @@ func (t *tree) descend(key []byte, stop ref, p *path) {
 		r = n.child(i)
 		p.depth = d + 1
 	}
+	// If the walk has ended early, this is an inner node.
 	p.leaf = r
 }
 
@@ -330,17 +331,17 @@ func (k *childList) add(n *inner, from, to int) {
 	k.level = n.head >> levelShift & 15
 }
 
-// nodeChange replaces n adjacent tree nodes by one or two new nodes. If there are two, nodeChange.sep is the key that separates them.
-// nodeChange.live[i] is the number of undeleted keys in new node i; it is ignored when one node replaces one node.
+// nodeChange describes how to replace n adjacent tree nodes by one or two new nodes.
 type nodeChange struct {
 	n     int
 	nodes [2]ref
-	sep   ref
-	live  [2]uint32
+	// sep is the separator key between the new nodes, if there are two.
+	sep ref
+	// The number of undeleted keys in each new node. It is ignored when one node replaces one node.
+	live [2]uint32
 }
 
-// replace swaps c.n adjacent tree nodes for the new nodes in c.nodes. The old nodes are at depth d on the root-to-leaf path p. Their
-// ancestors are split or merged as needed.
+// replace applies a [nodeChange] at depth d of the given path. It splits or merges the ancestor nodes as needed.
 func (t *tree) replace(p *path, d int, c nodeChange) {
 	n := c.n
 	nodes := c.nodes

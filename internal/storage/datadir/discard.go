@@ -48,9 +48,8 @@ func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic creates a marker file in the directory "aside", which holds data that the member has discarded automatically. The
-// marker allows the member to delete that directory when it next discards data. Unmarked directories are never deleted. The parameter
-// "successor" is the member's new ID.
+// MarkAutomatic marks a directory of automatically discarded data, so that the member may delete it when it next discards data.
+// Unmarked directories are never deleted. The last argument is the member's new ID.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {

@@ -47,9 +47,8 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	// Finish a disaster recovery that was interrupted between resetting the log and installing its snapshot. In that state, the log has
-	// no entries after the snapshot's index. That can also be true without a recovery, so installRecovered checks that the snapshot is
-	// in RecoveryDir.
+	// If the log ends at a snapshot, a disaster recovery may have crashed before installing that snapshot. installRecovered checks
+	// this, and finishes the job.
 	endsAtSnapshot := log.Last != 0 && log.Last == log.Snapshot.Index
 	if endsAtSnapshot {
 		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
@@ -86,8 +85,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if slices.ContainsFunc(snaps.List(), matches) || !slices.ContainsFunc(staged.List(), matches) {
 		return nil
 	}
-	// Open the log only to sync its last write, with which the recovery has reset the log. An earlier sync of that write may have
-	// failed. Without this sync, a power failure could leave the old log together with the new snapshot.
+	// The recovery has reset the log, but the sync of that write may have failed. Opening the log syncs it again. Without this, a power
+	// failure could leave the old log together with the new snapshot.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return err

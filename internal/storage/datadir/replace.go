@@ -79,9 +79,8 @@ func Replace(fsys vfs.FS, dir string) (aside string, err error) {
 	return FinishReplace(fsys, dir)
 }
 
-// renameStage durably records the progress of replacing a data directory. It renames the subdirectory with the new data, whose name
-// identifies the current step; see [BuildingDir]. After a crash, FinishReplace resumes that step. Therefore call renameStage before a
-// step moves any files.
+// renameStage durably records which step of [Replace] comes next, by renaming the staging directory. Call it before the step moves any
+// files, so that the step is resumed after a crash.
 func renameStage(fsys vfs.FS, dir, from, to string) error {
 	if err := fsys.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
 		return err
@@ -89,10 +88,8 @@ func renameStage(fsys vfs.FS, dir, from, to string) error {
 	return fsys.SyncDir(dir)
 }
 
-// FinishReplace completes [Replace]: if the new data is complete, it moves the old data in dir away and installs the new data. It
-// returns where the old data is now, or "". dir must be locked. The call may be repeated after a crash.
-//
-// Incomplete new data ([BuildingDir]) is ignored if dir has other data, and is an error otherwise.
+// FinishReplace runs the remaining steps of [Replace], and may be repeated after a crash. It never installs incomplete data. It returns
+// the new path of the old data, or "". dir must be locked.
 func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {

@@ -24,15 +24,15 @@ type Branches struct {
 	// Others lists former members that a disaster recovery has excluded from this cluster, but that have responded since then. They
 	// show that the cluster has split into two independent parts.
 	Others []Other `json:"others,omitempty"`
-	// Discardable is true if the next start with --rejoin may discard this member's data. The member sets it on finding that a disaster
+	// Discardable allows --rejoin to discard this member's data at the next start. The member sets it when it finds that a disaster
 	// recovery has split the cluster in two.
 	//
-	// It stays false if the member already runs with --rejoin, so that a forgotten flag cannot cause data loss.
+	// A member that already runs with --rejoin does not set it: a forgotten flag must not cause data loss.
 	Discardable bool `json:"discardable,omitempty"`
-	// Keepable lets --keep-data take effect at the next start. That flag keeps this member's data after a disaster recovery has split
-	// the cluster in two. The member sets Keepable when it detects such a split.
+	// Keepable allows --keep-data to take effect at the next start. The member sets it when it finds that a disaster recovery has split
+	// the cluster in two.
 	//
-	// It stays false if the member already runs with --keep-data, because the flag may be left over from an earlier start.
+	// A member that already runs with --keep-data does not set it, because the operator may just have forgotten to remove the flag.
 	Keepable bool `json:"keepable,omitempty"`
 }
 
@@ -76,15 +76,14 @@ type Other struct {
 	HadLeader bool `json:"had_leader,omitempty"`
 }
 
-// Completed returns the disaster recoveries in b.Recoveries that have finished. A recovery finishes by removing the other members. Only
-// the last one can be unfinished.
-//
-// self is this member's ID. removed(id) must report whether the local state lists the member id as removed.
+// Completed returns the disaster recoveries that have finished. self is this member's ID. The callback must report whether the local
+// state lists a member as removed.
 func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recovery {
 	n := len(b.Recoveries)
 	if n == 0 {
 		return b.Recoveries
 	}
+	// Only the newest recovery can be unfinished. It finishes by removing the other members.
 	last := &b.Recoveries[n-1]
 	removesMembersHere := last.Member == self && len(last.Removed) > 0
 	if removesMembersHere && !removed(last.Removed[0]) {

@@ -53,14 +53,14 @@ type File struct {
 	// state of another cluster with the same name. The member then discards the data in this
 	// directory when it rejoins.
 	DataMismatch bool `json:"divergent,omitempty"`
-	// LostIndex is the index of an entry that this member has committed, but that a later leader lacked. Normally it is 0. Otherwise,
-	// this directory may have the only copy of acknowledged writes, so no snapshot from a leader may replace its data.
+	// LostIndex is the index of a committed entry that a later leader lacked, or 0 if there is none. This member may have the only copy
+	// of that entry, so no snapshot from a leader may replace its data.
 	LostIndex uint64 `json:"lost_index,omitempty"`
 	// LogLost is set if a message from a leader has proved that the member's log lacks entries that the member had acknowledged. The
 	// flag stays set until the data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
-	// LossIsFinal is a copy of LogLost that protects against a downgrade; Save sets it. Releases up to 0.4.0 would clear LogLost, and
-	// let the member vote despite its lost log. They do not know LossIsFinal, so they reject the file as damaged instead.
+	// LossIsFinal is a copy of LogLost, set by Save. It makes releases up to 0.4.0 reject the file, because they do not know this
+	// field. Those releases would otherwise let the member vote despite its lost log.
 	LossIsFinal bool `json:"lost_final,omitempty"`
 	// HealedAt is when the member last discarded damaged data without an operator, in seconds since 1970. Using this field requires
 	// feature level 4.
@@ -189,14 +189,14 @@ func parse(path string, b []byte) (File, error) {
 	return f, nil
 }
 
-// hasDamagedVersion reports whether b was written in the current format, although it shows a higher version. The checksum
-// covers the version, so a file from a newer release has a different checksum. Without this check, one flipped bit would stop
-// the member from repairing itself, because a member never discards the data of a newer release.
+// hasDamagedVersion reports whether a file only seems to come from a newer release, because its version number is damaged. The
+// difference matters: a member may discard damaged data, but never a newer release's data.
 func hasDamagedVersion(b []byte) bool {
 	var f File
 	if err := json.Unmarshal(b, &f); err != nil {
 		return false
 	}
+	// Encode the file again with the current version. If it really came from a newer release, its checksum would differ too.
 	f.Format = Format
 	original, err := f.encode()
 	if err != nil || len(original) != len(b) {

@@ -344,10 +344,11 @@ func isUnreadable(err error) bool {
 // Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.
 func (s *Store) Verify(index uint64) (Meta, error) { return s.Check(s.dir, index, nil) }
 
-// Check is like Verify, but opens the snapshot file through the path dir, which must lead to the store's directory.
+// Check is like Verify, but opens the snapshot file in dir, which must be a path to the store's directory.
 //
-// w is optional. It receives all bytes that are read. It can block to slow down the check, or return an error to abort it. If w is set,
-// a missing or unreadable file also counts as damaged.
+// If w is not nil:
+//   - It receives all bytes that are read. It can block to slow down the check, or return an error to abort it.
+//   - A missing or unreadable file also counts as damaged.
 func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error) {
 	known, err := s.find(index)
 	if err != nil {

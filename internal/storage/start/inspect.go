@@ -13,10 +13,10 @@ import (
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
-// Inspect collects the facts about dir, without reading the content of the log or the snapshots. It changes no file.
+// Inspect collects the [Facts] about a data directory. It changes no file, and does not read the content of the log or the snapshots.
 //
-// A missing or damaged member.json is not a failure of Inspect: the result f records it, and identityErr describes it. Every other
-// problem, such as a file with a newer format, is returned in err and ends the start.
+// A missing or damaged member.json is returned in identityErr, and the Facts are still valid. Any other problem is returned in err, and
+// the member must not start.
 func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	f.File, identityErr = memberfile.Load(fsys, dir)
 	_, damaged := errors.AsType[*memberfile.CorruptError](identityErr)
@@ -49,9 +49,9 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	return f, identityErr, nil
 }
 
-// wasUsed reports whether the data directory has ever belonged to a cluster. The argument "previous" is the previous version of
-// member.json. That file can exist even in an unused directory, after a crash during the first start.
+// wasUsed reports whether the data directory has ever belonged to a cluster.
 func wasUsed(fsys vfs.FS, dir string, previous memberfile.File) (bool, error) {
+	// A crash during the first start can also leave a previous version of member.json. So check its content, not just that it exists.
 	if previous.ClusterID != 0 || hasDiscarded(previous) {
 		return true, nil
 	}

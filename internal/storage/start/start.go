@@ -16,14 +16,13 @@ type Facts struct {
 	// Conflict is true if the member has found that a disaster recovery has split its cluster into independent parts. The file
 	// branches.json records this. If that file is unreadable, Conflict is true too.
 	Conflict bool
-	// Discardable is true if the member detected a conflict with another cluster while Options.Rejoin was off. Only then may Rejoin
-	// discard the member's data to resolve the conflict. So an operator who has left Rejoin on by mistake loses no data.
+	// Discardable is true if Options.Rejoin may discard the member's data after the cluster has split. It is false if Rejoin was
+	// already on when the split was detected: a forgotten option must not cause data loss.
 	Discardable bool
 
 	// The caller of Inspect adds the following facts.
 
-	// OtherOwner is true if the data directory belongs to another cluster or member: member.json names a different cluster than the
-	// settings do, or it names a different member from the list of peers.
+	// OtherOwner is true if member.json shows that the data directory belongs to another cluster, or to one of this member's peers.
 	OtherOwner bool
 	// HealedRecently is true if the member has automatically discarded damaged data within the last day. If the data is damaged again,
 	// the disk is probably broken.
@@ -92,10 +91,10 @@ const (
 	Refuse Action = iota
 	// Run starts the member with its stored ID and data. If the member is new, it forms or joins a cluster.
 	Run
-	// Wait means that the member must contact the cluster before it can start.
-	//
-	// In the state [Joining], the member waits to be admitted, and never forms a new cluster. In other states, it asks whether it can
-	// get a fresh copy of the data. It stores the reply in [Facts].Answer, and calls [Decide] again.
+	// Wait means that the member must contact the cluster before it can start:
+	//   - A [Joining] member waits to be admitted. It never forms a new cluster.
+	//   - Any other member asks whether it can get a fresh copy of the data. It then calls [Decide] again, with the reply in
+	//     [Facts].Answer.
 	Wait
 	// Discard moves the member's data to another directory. The data directory is then in the state [Joining], with a new member ID.
 	Discard

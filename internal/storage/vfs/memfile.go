@@ -180,10 +180,11 @@ func (u undo) slice(lo, hi int64) undo {
 	return v
 }
 
-// crash simulates a power failure for one file: it reverts unsynced writes, starting with the newest. The random generator rng decides how
-// many writes of each sector are reverted. The parameter keep is the probability that a write survives.
+// crash simulates a power failure for one file, by randomly reverting unsynced writes. The last argument is the probability that a
+// write survives.
 func (n *inode) crash(rng *rand.Rand, keep float64) {
 	kept := make(map[int64]bool)
+	// In each sector, revert the writes from newest to oldest until one survives.
 	for _, u := range slices.Backward(n.undo) {
 		for lo := u.off; lo < u.off+u.n; {
 			hi := min(u.off+u.n, (lo/SectorSize+1)*SectorSize)

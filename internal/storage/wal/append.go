@@ -26,10 +26,10 @@ func (l *Log) Append(batches ...Batch) error {
 	if size == 0 || err != nil {
 		return err
 	}
-	// Keep spare sectors, so that the log can be truncated even on a full disk. Recording a truncation takes one sector. Keep more if
-	// this write adds entries: before they can be truncated, the log must also record a snapshot.
+	// Keep one sector free for a truncation record, so that the log can be truncated even on a full disk.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
+		// New entries can be truncated only after a snapshot, so keep room for recording that too.
 		spare = 4
 	}
 	if err := l.beginWrite(size, spare); err != nil {

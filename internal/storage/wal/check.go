@@ -56,7 +56,7 @@ func (l *Log) findCurrent(dir string) error {
 }
 
 // AbandonDeleted reports whether someone has deleted or moved the current segment file. If so, it marks all segments as damaged, so
-// that later writes go to a new file; see [Log.Check]. This includes the preallocated segments, because they were probably deleted too.
+// that later writes go to a new file.
 func (l *Log) AbandonDeleted(dir string) bool {
 	if !errors.Is(l.findCurrent(dir), fs.ErrNotExist) {
 		return false
@@ -64,6 +64,7 @@ func (l *Log) AbandonDeleted(dir string) bool {
 	p := l.preparer.Load()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// Include the preallocated segments, because they were probably deleted too.
 	l.markDamaged(p.nextNumber - 1)
 	return true
 }
@@ -75,9 +76,9 @@ func (l *Log) markDamaged(number uint64) {
 	}
 }
 
-// Check verifies the checksums of all written sectors of the log, and copies these sectors to w. The writer w can slow the check down by
-// blocking, or abort it by returning an error. If Check returns a *CorruptError, later writes go to an intact segment. [Log.Damaged] is
-// then true until TruncateBefore has removed the damaged segment.
+// Check verifies the checksums of the whole log, and returns a *CorruptError if it finds damage.
+//
+// Check copies the sectors that it reads to w. The writer can block to slow down the check, or return an error to abort it.
 func (l *Log) Check(dir string, w io.Writer) error {
 	for _, seg := range slices.Backward(l.inUse()) {
 		path := segmentPath(dir, seg.header.number)
@@ -94,6 +95,7 @@ func (l *Log) Check(dir string, w io.Writer) error {
 			err = &CorruptError{File: path, Reason: err.Error()}
 		}
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
+			// Send later writes to an intact segment. [Log.Damaged] stays true until TruncateBefore removes the damaged one.
 			l.markDamaged(seg.header.number)
 		}
 		return err
@@ -102,9 +104,7 @@ func (l *Log) Check(dir string, w io.Writer) error {
 }
 
 // Overwritten reports whether the current segment file has lost recent writes, for example because someone has copied an old file over
-// it. If so, the segment is marked as damaged and gets no further writes; see [Log.Check].
-//
-// Only two samples are checked: the first write since the previous call, and the newest write.
+// it. If so, it marks the segment as damaged; see [Log.Check].
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {
@@ -114,6 +114,7 @@ func (l *Log) Overwritten(dir string) bool {
 	const sampleSectors = 128
 	newest := seg.newestWrite.Load()
 	previous := seg.sampledWrite.Swap(newest)
+	// Check only two samples: the newest write, and the place where the previous call stopped.
 	for _, first := range slices.Compact([]int64{previous, newest}) {
 		end := min(first+sampleSectors, newest) + 1
 		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), end, io.Discard)

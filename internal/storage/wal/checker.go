@@ -68,14 +68,14 @@ func (w *writeChecker) add(r record, ops []op) ([]op, error) {
 	return ops, s.corrupt("unexpected record of kind %d inside a write", r.kind)
 }
 
-// addEntry checks a WAL record that contains a Raft log entry, without decoding the entry's data. For some entries, it appends their
-// location in the file to ops. It is a part of the method add.
+// addEntry checks a WAL record that contains a Raft log entry. It does not decode the entry's data.
 func (w *writeChecker) addEntry(r record, ops []op) ([]op, error) {
 	s := w.scanner
 	if w.nextIndex == 0 {
 		return ops, s.corrupt("an entry has no position record")
 	}
 	discontinuous := w.discontinuous || w.lastLocation < 0
+	// The in-memory index is sparse: it stores the file location of only some entries.
 	if discontinuous || r.offset-w.lastLocation >= locationSpacing {
 		ops = append(ops, op{kind: kindEntry, location: entryLocation{
 			index: w.nextIndex, term: w.nextTerm, segment: s.segment, offset: r.offset, seq: s.seq, discontinuous: discontinuous}})

@@ -106,8 +106,8 @@ func (f *recovery) checkEnd(record *endRecord) error {
 	return &CorruptError{File: f.segments[i].path, Offset: f.segments[i].used.Load() * sectorSize, Reason: missing}
 }
 
-// checkLength returns an error if the size of a segment file shows that the file was truncated. It does not rely on the file named
-// "end" (see [endRecord]), because some Concord releases do not write that file.
+// checkLength returns an error if a segment file was truncated. It must work without an [endRecord], because some Concord releases do
+// not write one.
 func (f *recovery) checkLength(seg *segment) error {
 	length, err := seg.file.Size()
 	if err != nil {
@@ -116,12 +116,12 @@ func (f *recovery) checkLength(seg *segment) error {
 	if length < minSegmentSize || length%sectorSize != 0 {
 		return seg.shortened(fmt.Sprintf("no segment has %d bytes", length))
 	}
-	// The code below checks that the segment file ends with an unused sector. Skip this check if the first write is incomplete or fills
-	// the file. A very large first write extends the file, and a crash can undo the extension. The unused sector is then missing,
-	// although nothing is damaged.
+	// An intact segment file normally ends with an unused sector.
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1
+	// A very large first write extends the file, and a crash can undo that extension. A missing unused sector then does not prove
+	// damage.
 	if hasNoCompleteWrite || filledByFirstWrite {
 		return nil
 	}

@@ -41,8 +41,9 @@ type entryIndex struct {
 type op struct {
 	// kind is the kind of the log record. It selects the fields that are used.
 	kind byte
-	// position is the Raft index and term in a log record of kindBase, kindReset, kindPosition or kindSnapshot. For kindCommit,
-	// position.Index is the new last index of the log.
+	// The meaning of this field depends on the record's kind:
+	//   - kindBase, kindReset, kindPosition, kindSnapshot: the Raft index and term in the record.
+	//   - kindCommit: Index is the new last index of the log.
 	position      Position
 	oldestSegment uint64        // for kindBase
 	state         State         // for kindState

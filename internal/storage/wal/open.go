@@ -69,11 +69,9 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	return l, nil
 }
 
-// repair makes the last complete log write durable. Only then is it safe to remove the obsolete files.
-//
-// A torn write is left in place, and the log continues in the next segment. Erasing the write would be unsafe: after a failed sync and
-// a power failure, its sectors could reappear and look like damage.
+// repair prepares the log for new writes after a restart.
 func (f *recovery) repair() error {
+	// The last complete write must be durable before any obsolete file is removed.
 	if f.seq > 0 {
 		if err := f.persistLastWrite(); err != nil {
 			return fmt.Errorf("sync the last write of the log to disk: %w", err)
@@ -89,6 +87,8 @@ func (f *recovery) repair() error {
 	if err := f.fs.SyncDir(f.dir); err != nil {
 		return fmt.Errorf("sync log directory: %w", err)
 	}
+	// Leave a torn write in place. If it were erased, a failed sync and a power failure could bring its sectors back, and they would
+	// look like damage.
 	if f.torn {
 		for _, seg := range f.segments[f.lastUsed : f.lastTouched+1] {
 			seg.size = seg.used.Load() * sectorSize // no free sectors, so the next write takes a new segment

@@ -23,18 +23,16 @@ const (
 	// zeroLead is the number of bytes of a new segment that are filled with zeros at full speed. The rest is filled at a limited rate;
 	// see [preparer.throttle].
 	zeroLead = 1 << 20
-	// New segments are not filled with zeros while the average size of a write is at least
-	// largeWrite bytes. The zeros make such large writes only slightly faster, and writing them
-	// takes a fifth of the member's CPU time.
+	// largeWrite is the average write size, in bytes, at which the log stops pre-filling new segments with zeros. Pre-filling barely
+	// speeds up large writes, and would cost a fifth of the member's CPU time.
 	largeWrite = 128 << 10
 )
 
 var errStopped = errors.New("stopped")
 
-// preparer creates the next segment in advance: it allocates the file, fills it with zeros and
-// makes its name durable. A background goroutine does this work. It writes the zeros at twice the
-// rate at which the log writes to the current segment. With Options.Synchronous, there is no
-// goroutine, and the methods of Log prepare the segment.
+// preparer creates the next segment file in advance. It allocates the file, fills it with zeros and makes its name durable.
+//
+// It works in a background goroutine. With Options.Synchronous, the methods of Log do the work instead.
 type preparer struct {
 	fs       vfs.FS
 	dir      string
@@ -60,10 +58,11 @@ type preparer struct {
 	stop       bool
 	err        error
 
+	// These fields set the pace: zeros are written twice as fast as the log fills its current segment.
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
-	// zeroAt says when to continue filling the next segment file with zeros. It is a fraction of the current segment: 0.25 means once
-	// more than 25% of that segment is used. See [preparer.throttle].
+	// Zero-filling of the next segment pauses until the current segment is fuller than this; 0.25 means 25% full. See
+	// [preparer.throttle].
 	zeroAt float64
 }
 
@@ -234,17 +233,14 @@ func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err err
 	return p.publish(f, path, size)
 }
 
-// smallSize returns the size of an emergency log segment, by default 1 MiB. Such a segment is used if the disk is full and the
-// preallocated space is used up.
-//
-// The result is also the disk space that each file allocation must leave free. Without free space, a file system with quotas cannot
-// even overwrite data.
+// smallSize returns the size of the emergency segment that the log creates on a full disk. By default, it is 1 MiB.
 func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize*sectorSize, minSegmentSize)
 }
 
 // allocate allocates size bytes of disk space for f. It fails unless smallSize bytes remain free on the disk afterwards.
 func (p *preparer) allocate(f vfs.File, size int64) error {
+	// Some space must stay free. Without it, a file system with quotas cannot even overwrite data.
 	if err := f.Allocate(0, size+p.smallSize()); err != nil {
 		return err
 	}
@@ -286,9 +282,6 @@ func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error
 }
 
 // writeZeros fills a segment file with zeros, which makes later log writes faster.
-//
-// It stops early if the log is waiting for the segment, or if log writes are too large to benefit. If hasOldData is true, it fills the
-// whole file anyway, to erase the old data.
 func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 	zeros := make([]byte, min(zeroStep, size))
 	for off := int64(0); off < size; off += int64(len(zeros)) {
@@ -296,6 +289,7 @@ func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 		if err != nil {
 			return err
 		}
+		// A new file may be left partly filled. A reused file must be filled completely, to erase its old data.
 		if hurry && !hasOldData {
 			return nil // allocated blocks also read as zeros
 		}
@@ -346,8 +340,8 @@ func (p *preparer) canWait() bool {
 	return p.currentSize > 0 && float64(p.currentUsed)/float64(p.currentSize) <= p.zeroAt
 }
 
-// setCurrent records how much of the current segment is used, which determines how fast the next segment is filled with zeros; see
-// throttle. The argument written is the size of the last write in bytes.
+// setCurrent tells the preparer how full the current segment is, after a write of the given number of bytes. The preparer uses this to
+// pace its work on the next segment.
 func (p *preparer) setCurrent(seg *segment, written int64) {
 	p.mu.Lock()
 	p.currentUsed = seg.used.Load() * sectorSize
@@ -400,8 +394,7 @@ func (p *preparer) popReady() *segment {
 	return seg
 }
 
-// prepareNow creates the next segment file immediately. On a full disk, it uses the file that reserves space for this case. If that
-// fails too, it creates a segment of only smallSize bytes.
+// prepareNow returns the next segment, and creates it at once if none is ready.
 func (p *preparer) prepareNow() (*segment, error) {
 	p.lockUrgent()
 	defer p.unlockUrgent()
@@ -419,12 +412,14 @@ func (p *preparer) prepareNow() (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The disk is full. Use the space that was reserved for this case.
 	if hasReserve {
 		seg, err := p.useReserve()
 		if !vfs.IsNoSpace(err) {
 			return seg, err
 		}
 	}
+	// As a last resort, try a small segment.
 	return p.makeSegment("", p.smallSize())
 }
 

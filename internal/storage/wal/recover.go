@@ -158,8 +158,7 @@ func (f *recovery) readWrites(buf []byte) error {
 	return f.checkTail(buf)
 }
 
-// readFirstWrite finds out where the log starts: the sequence number of its first write, and its first entry index. It skips leading
-// segments that contain only an incomplete write. checkComplete later verifies that the log does not need the skipped segments.
+// readFirstWrite finds out where the log starts: the sequence number of its first write, and its first entry index.
 func (f *recovery) readFirstWrite(buf []byte) error {
 	if f.segments[0].header.number == 1 {
 		f.chainKnown = true // the log starts with write 1 and the chain 0
@@ -180,6 +179,7 @@ func (f *recovery) readFirstWrite(buf []byte) error {
 		if len(f.segments) == 1 {
 			return f.missingSegment("the next segment does not start with a complete sector")
 		}
+		// Skip this segment, because it has no complete write. checkComplete later verifies that the log does not need it.
 		if err := f.dropFirstSegment(); err != nil {
 			return err
 		}
@@ -260,8 +260,7 @@ func (f *recovery) checkTail(buf []byte) error {
 	return nil
 }
 
-// addGap adds the position of the first unwritten sector to err, if err is a CorruptError. The
-// damage may have started at that sector, before the position that err reports.
+// addGap adds a hint to a CorruptError: the position of the first unwritten sector, where the damage may really begin.
 func (f *recovery) addGap(err error) error {
 	var c *CorruptError
 	if f.gap != "" && errors.As(err, &c) {

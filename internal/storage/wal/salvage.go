@@ -26,24 +26,23 @@ func EntriesAfter(fs vfs.FS, dir string, start Position) ([]Entry, error) {
 	return s.entries, nil
 }
 
-// salvage collects the entries that can still be read from a damaged log. It uses only intact writes, and only entries after the
-// position in the field start.
+// salvage collects the entries that can still be read from a damaged log.
 type salvage struct {
+	// Only entries after this position are collected.
 	start   Position
 	entries []Entry
 	buf     []byte
 
 	logID uint64 // of the first readable segment
 	chain uint64 // after the last intact write
-	// inSync is true while the scan is sure that no log entry is missing before the next one in the file. Skipping a damaged write, for
-	// example, sets it to false.
+	// inSync is true while the next entry in the file is known to follow the entries collected so far. Skipping a damaged write, for
+	// example, clears it.
 	inSync bool
 	// logCommit is the highest commit index found in the undamaged parts of the log.
 	logCommit uint64
 	// committed is how many of the salvaged log entries are known to be committed. These are entries[:committed].
 	committed uint64
-	// replacedStart is true while the log disagrees with "start", the position after which entries are salvaged: the log's entry at
-	// that index has another term. No entries are collected in this state.
+	// replacedStart is true while the log's entry at start.Index has a term other than start.Term. No entries are collected meanwhile.
 	replacedStart bool
 }
 
@@ -163,8 +162,8 @@ func (s *salvage) add(r intactRecord) {
 	case r.kind == kindState:
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
-		// The salvage collects the entries after the log position s.start. If the log has recorded a snapshot at that position, it must
-		// have contained that entry. The next entry is therefore a valid successor, whatever its term is.
+		// A snapshot at s.start proves that this log contained the entry at s.start. So the entry that follows can be trusted, whatever
+		// its term is.
 		if isStart && len(s.entries) == 0 {
 			s.inSync = true
 		}
@@ -183,17 +182,19 @@ func (s *salvage) add(r intactRecord) {
 	}
 }
 
-// addReset handles a reset record, which means that a snapshot has replaced the log. It removes from s.entries all entries that follow
-// the snapshot or conflict with it. The argument holds the snapshot's index and term. That index must be greater than s.start.Index.
+// addReset handles a record that says that a snapshot has replaced the log. The argument is the snapshot's position, which must be
+// after s.start.
 func (s *salvage) addReset(at Entry) {
 	count := at.Index - s.start.Index
 	s.inSync = false
 	switch {
 	case count > uint64(len(s.entries)): // the snapshot is after all collected entries
 	case s.entries[count-1].Term == at.Term:
+		// The collected entries match the snapshot. Drop only those after it.
 		s.keep(count)
 		s.inSync = true
 	default:
+		// The entry at the snapshot's index has a different term, so drop that entry too.
 		s.keep(count - 1)
 	}
 }
@@ -222,8 +223,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// If the scan has skipped a damaged write, that write may have replaced the entry before e. Then append e only if a replacement is
-	// ruled out: the entry before e is committed, or has the same term as e.
+	// A damaged part of the log may have overwritten the previous entry. That entry can still be trusted if it is committed, or has the
+	// same term as the new entry.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

@@ -233,8 +233,8 @@ func (s *scanner) checkCommit(r record, chainBefore uint64) error {
 	return nil
 }
 
-// readWrite reads the next write, which is a batch of records that were appended to the segment together. It adds the necessary updates
-// of the index x to ops. It returns errUnwritten if the batch is missing or incomplete.
+// readWrite reads the next batch of records from the segment, and appends the resulting index updates to ops. It returns errUnwritten
+// if the batch is missing or incomplete.
 func (s *scanner) readWrite(x *entryIndex, ops []op, chainKnown bool) ([]op, error) {
 	r, err := s.nextRecord()
 	if err != nil {

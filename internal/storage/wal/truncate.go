@@ -32,9 +32,7 @@ func TruncateDamaged(fs vfs.FS, dir string) (first *CorruptError, err error) {
 	}
 }
 
-// removeDamage cuts off the damaged part of the log. It always changes a file, so the loop in TruncateDamaged terminates.
-//
-// The file that records the end of the log is removed last. Without that file, a partly truncated log could look intact.
+// removeDamage cuts off the damaged part of the log. Each call must change a file, or TruncateDamaged would loop forever.
 func (f *recovery) removeDamage(damage *CorruptError) error {
 	endPath := filepath.Join(f.dir, endName)
 	if damage.File != endPath {
@@ -45,6 +43,7 @@ func (f *recovery) removeDamage(damage *CorruptError) error {
 	if !f.hasEndFile {
 		return nil
 	}
+	// This file records where the log ends, so remove it last. Without it, a partly truncated log could look intact.
 	if err := f.fs.Remove(endPath); err != nil {
 		return err
 	}

@@ -62,8 +62,7 @@ func (a Access) Set(path string) error {
 	return a.setFile(f)
 }
 
-// HasDefaultOwner reports whether the file at path has the same owner and group as a newly created file. The owner is not compared if
-// a.UID is set. The group is not compared if a.GID is set.
+// HasDefaultOwner reports whether the file at path has the owner and group that a new file would get.
 func (a Access) HasDefaultOwner(path string) bool {
 	info, fileErr := os.Stat(path)
 	parent, err := os.Stat(filepath.Dir(path))
@@ -75,6 +74,7 @@ func (a Access) HasDefaultOwner(path string) bool {
 		_, newGroup, _ = vfs.Owner(parent)
 	}
 	user, group, known := vfs.Owner(info)
+	// If the caller has chosen an owner or a group, its default does not matter.
 	return !known || (a.UID != nil || user == os.Geteuid()) && (a.GID != nil || group == newGroup)
 }
 

@@ -18,10 +18,10 @@ type Options struct {
 	// Grace is the time from SIGTERM to SIGKILL when [Run] terminates the program because the context has ended; 0 means 5 seconds. It
 	// does not apply if the user stops the program with a signal.
 	Grace time.Duration
-	// Deadline, if not nil, returns the time at which the child process is killed, regardless of Grace. Until Run's context ends, each
-	// call may return a later time.
+	// Deadline, if not nil, returns the time at which the child process is killed, regardless of Grace. The deadline may be extended
+	// until Run's context ends.
 	//
-	// A helper process enforces the deadline, even while this process is suspended. If this process is killed, the helper kills the
+	// A watchdog process enforces the deadline, even while the parent is suspended. If the parent is killed, the watchdog kills the
 	// child and its descendants.
 	Deadline func() time.Time
 	// WholeGroup makes Run wait for all processes in the program's process group, even after the program has exited normally. Without it,
@@ -41,8 +41,8 @@ type Options struct {
 	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT to the child process. This includes Ctrl-C, but
 	// only until the child reads from the terminal. After that, Ctrl-C goes directly to the child.
 	BeforeStop func()
-	// OnStopping, if not nil, is called once before Run stops the child's process group because of a signal from the user. This can be
-	// any signal that ends the child, whether Run has forwarded it or the terminal has sent it. OnStopping is not called on Windows.
+	// OnStopping, if not nil, is called once when the user stops the child with a signal, such as Ctrl-C. Run calls it before stopping
+	// the child's process group. It is not called on Windows.
 	OnStopping func()
 	// Finish, if not nil, lets the child process finish its work after the first SIGINT or SIGTERM. Run does not forward that signal,
 	// but calls Finish in another goroutine. Finish has no effect unless BeforeStop is set too.

@@ -50,8 +50,8 @@ func exitBy(s syscall.Signal) {
 // blockedOutputTime is how long stdout or stderr may stay blocked after a signal has interrupted a command. The process then exits.
 const blockedOutputTime = time.Second
 
-// exitIfOutputBlocks makes sure that the received signal s ends this process, even if nobody reads its output. It exits the process
-// once stdout or stderr has been blocked for blockedOutputTime. It never does so while a child process runs. It returns when ctx ends.
+// exitIfOutputBlocks ends this process with the given signal if stdout or stderr stays blocked for blockedOutputTime. It returns when
+// ctx ends.
 func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 	ticker := time.NewTicker(blockedOutputTime / 10)
 	defer ticker.Stop()
@@ -62,6 +62,7 @@ func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 		case <-ticker.C:
 		}
 		n, err := unix.Poll([]unix.PollFd{{Fd: 1, Events: unix.POLLOUT}, {Fd: 2, Events: unix.POLLOUT}}, 0)
+		// Never exit while a child process runs. TryLock fails during that time.
 		if err == nil && n < 2 && running.TryLock() {
 			running.Unlock()
 			blocked++

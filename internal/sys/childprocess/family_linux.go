@@ -40,15 +40,16 @@ func (f *family) adoptOrphans(guarded bool) {
 }
 
 // members returns the child process and its descendants, or false if /proc is not available.
-//
-// It omits zombies, because many containers never reap them. But it lists a zombie child of this process, which is reaped soon. That
-// child may have forked just before it died, and listing it makes the caller scan again.
 func (f *family) members() ([]processInfo, bool) {
 	all, ok := listProcesses()
 	self := os.Getpid()
 	members := withDescendants(all, func(p processInfo) bool {
 		return p.group == f.group || f.unrelated != nil && p.parent == self && !f.unrelated[p.group] || p.hasVariable(f.marker)
 	})
+	// Omit zombies, because many containers never reap them.
+	//
+	// Keep this process's own zombie children, which it reaps soon. They may have forked just before they died, so the caller must scan
+	// again.
 	return slices.DeleteFunc(members, func(p processInfo) bool {
 		// Ignore daemons of other users. This process has no permission to kill them, so it would wait forever for their exit.
 		return p.zombie && p.parent != self || p.group != f.group && syscall.Kill(p.id, 0) != nil
@@ -79,9 +80,10 @@ func (f *family) allEnded() bool {
 	return ok && len(members) == 0 || !ok && f.groupEmpty()
 }
 
-// hidesSuspension reports whether SIGTTIN may have suspended a process in the child's process group, but not the child itself. This
-// happens if the child ignores or catches SIGTTIN. wait4(2) cannot detect this case, because it sees only the child.
+// hidesSuspension reports whether a descendant of the child seems to be suspended, waiting for the terminal. wait4(2) cannot tell,
+// because it sees only the direct child.
 func (f *family) hidesSuspension() bool {
+	// SIGTTIN normally suspends the child too. It goes unnoticed only if the child ignores or catches it, as timeout(1) does.
 	if program, ok := readProcess(strconv.Itoa(f.group)); !ok || !program.handlesTTIN {
 		return false
 	}

@@ -17,9 +17,8 @@ type family struct {
 	// marker is an environment variable (NAME=VALUE) that identifies the child process and its descendants. No other process has it. It
 	// can be empty.
 	marker string
-	// unrelated contains the process groups that are known not to descend from the started program. This process adopts the program's
-	// orphans, so each of its children in any other group is assumed to be such an orphan. If the map is nil, no such assumption is
-	// made.
+	// These process groups are known not to descend from the started program. Any child of this process outside them counts as an
+	// orphan adopted from the program. A nil map disables this rule.
 	unrelated map[int]bool
 }
 

@@ -30,8 +30,8 @@ type guard struct {
 }
 
 const (
-	// markerVariable is the environment variable that tells the guard process which processes to kill. Its value is family.marker, a
-	// NAME=VALUE pair that only the child process and its descendants have in their environment.
+	// markerVariable is the environment variable that passes family.marker to the watchdog process ([guard]). The watchdog uses it to
+	// find the processes to kill.
 	markerVariable = "MARKER"
 	// messageSize is the size in bytes of a message to the guard process, which kills a process group at a deadline. The message
 	// contains that group and deadline. It is small enough for an atomic write to a pipe.
@@ -41,11 +41,9 @@ const (
 	guardPrecision = time.Millisecond
 )
 
-// guardArgs is the command line of the guard, the helper process that enforces [Options.Deadline]. It avoids the word "concord", so
-// that 'pkill -f concord' spares the guard.
-//
-// In a test, the test binary is started as the guard. If it does not call [RunGuard], the unknown flag --guard makes it fail instead of
-// running all its tests again.
+// guardArgs is the command line of the watchdog process; see [guard].
+//   - The name avoids the word "concord", so that 'pkill -f concord' spares the watchdog.
+//   - The flag makes a test binary that lacks [RunGuard] fail, instead of running all its tests again.
 var guardArgs = []string{"lock-guard", "--guard"}
 
 // guardAvailable is true once this program has called [RunGuard]. Only such a program can start a copy of itself as a watchdog process

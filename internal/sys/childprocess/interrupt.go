@@ -13,8 +13,8 @@ import (
 
 // These variables are global, because signal handlers and child processes belong to the whole operating system process.
 var (
-	// The variable "command" is nil until main calls NotifyContext. A program that makes this call must start all its child processes
-	// through this package. That makes it safe for the package to adopt orphaned processes and to reap any child.
+	// This pointer is nil until main calls NotifyContext. From then on, all child processes must be started through this package, so
+	// the package can safely adopt orphans and reap any child.
 	command atomic.Pointer[interruption]
 	// running is locked during Run if command is set.
 	running sync.Mutex
@@ -26,8 +26,9 @@ type interruption struct {
 	// signal is the signal that has ended ctx, or 0.
 	signal atomic.Int32
 	always chan os.Signal // SIGINT and SIGTERM
-	// [Options.interrupted] uses these channels to wait until a pending signal has been handled. A send on the channel idle blocks
-	// while a signal is being handled. The other channel is closed once ctx and all its child contexts are canceled.
+	// These channels let [Options.interrupted] wait until a pending signal has been handled:
+	//   - A send on "idle" blocks while a signal is being handled.
+	//   - "canceled" is closed once ctx and all its child contexts are canceled.
 	idle, canceled chan struct{}
 	// This channel receives SIGHUP and SIGQUIT, unless the process ignores these signals. It receives nothing while [ReleaseHangup] is
 	// in effect, or while a child process runs with [Options.Reloads].
@@ -86,11 +87,10 @@ func (i *interruption) await(ctx context.Context) os.Signal {
 	}
 }
 
-// interrupted waits until pending signals are handled, and reports whether a signal has canceled the context [Options.Interrupted].
-//
-// [Run] cannot forward a signal to the child process if the signal arrives before signal.Notify. To detect such a signal, call this
-// method after signal.Notify.
+// interrupted reports whether a signal has canceled [Options.Interrupted]. Call it after signal.Notify, to detect a signal that came
+// too early to be forwarded to the child.
 func (o *Options) interrupted() bool {
+	// Wait until pending signals have been handled.
 	if i := command.Load(); i != nil {
 		idle := i.idle
 		if len(i.always)+len(i.optional) > 0 {

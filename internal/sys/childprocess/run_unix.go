@@ -29,8 +29,8 @@ const (
 	// remainingTime is how long to wait after the child process has exited, before OnRemaining reports descendants that still run. Some
 	// helper processes exit just after their parent, as in Python's multiprocessing, and need no report.
 	remainingTime = time.Second
-	// signalWait is how long Run waits for a signal to this process, after a signal has killed the child process. The wait
-	// distinguishes a normal stop from a crash: a service manager such as systemd sends SIGTERM to both processes.
+	// A service manager such as systemd sends SIGTERM to both this process and its child. If the child dies first, the stop looks like
+	// a crash. So Run waits up to signalWait for its own signal.
 	signalWait = 200 * time.Millisecond
 )
 
@@ -130,8 +130,7 @@ func printLine(cmd *exec.Cmd, format string, args ...any) {
 	}
 }
 
-// killReason returns the reason why Run or the guard process has sent SIGKILL to the program or its descendants. It returns "" if they have
-// all ended without SIGKILL.
+// killReason explains why the program or its descendants were killed with SIGKILL. It returns "" if this package did not kill them.
 func (p *process) killReason() string {
 	expired := p.Deadline != nil && time.Until(p.Deadline()) < guardPrecision
 	endedByForce := p.kill != nil || p.status.Code == 128+int(syscall.SIGKILL)

@@ -21,9 +21,10 @@ var (
 	suspendSignals = []os.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU}
 )
 
-// prepareSignals makes Run faster by installing some signal handlers permanently. Otherwise each call of Run would install and remove
-// them, and each such change costs two OS thread switches. Only signals that Go ignores by default get a permanent handler.
+// prepareSignals speeds up Run by installing some signal handlers permanently. Installing or removing a handler costs two OS thread
+// switches.
 func prepareSignals() {
+	// Go ignores these signals by default, so a permanent handler does no harm.
 	signal.Notify(make(chan os.Signal, 1), append(slices.Clone(quietSignals), syscall.SIGCHLD)...)
 }
 
@@ -103,12 +104,10 @@ func (p *process) forwardEnd(s syscall.Signal) {
 	}
 }
 
-// endRemaining handles a stop signal such as SIGINT by sending SIGTERM to the child's remaining descendants.
-//
-// If the stop began at least remainingTime ago, it also schedules SIGKILL. A signal that is repeated sooner may be unintended:
-// timeout(1) sends each signal twice.
+// endRemaining stops the child's remaining descendants after a signal such as SIGINT.
 func (p *process) endRemaining() {
 	p.setStopping()
+	// Do not escalate to SIGKILL if a signal is repeated quickly. It may be a duplicate: timeout(1) sends each signal twice.
 	if time.Since(p.stoppingSince) < remainingTime {
 		p.terminateGroup() // background processes of a shell script ignore SIGINT
 	} else {
@@ -157,19 +156,16 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	}
 }
 
-// inspectGroup gives the terminal to the child's process group if a process in that group is waiting for the terminal.
-//
-// Such a process is suspended by SIGTTIN. The OS reports this only for the direct child, which may ignore the signal, as timeout(1)
-// does. So this check runs periodically.
+// inspectGroup gives the terminal to the child's process group if a process in that group is waiting for it.
 func (p *process) inspectGroup(ctx context.Context) {
 	if !p.foreground && !p.halted && p.terminal.isForeground() && p.hidesSuspension() {
 		p.suspend(ctx, syscall.SIGTTIN)
 	}
+	// Keep polling, because the OS does not tell this process when a grandchild is suspended.
 	p.inspect = time.After(inspectInterval)
 }
 
-// suspendSelf suspends this process after a signal has suspended its child. If that signal went only to the child, suspendSelf also
-// suspends the rest of this process's group, as Ctrl-Z would.
+// suspendSelf suspends this process after a signal has suspended its child.
 func (p *process) suspendSelf(by syscall.Signal) {
 	if by == syscall.SIGSTOP {
 		by = syscall.SIGTSTP
@@ -177,10 +173,11 @@ func (p *process) suspendSelf(by syscall.Signal) {
 	if p.Deadline == nil || p.guard != nil { // only the guard can enforce the deadline in the meantime
 		p.terminal.reclaim()
 		p.extendGuard()
+		// If only the child got the signal, suspend this process's whole group, as Ctrl-Z would.
 		suspendProcess(by, !p.suspending, p.signals)
 	}
-	// Resume the child after a short delay, even if no SIGCONT arrives. The attempt to suspend this process works only under a shell
-	// with job control. Elsewhere, this process keeps running, and nobody sends SIGCONT.
+	// Without a shell with job control, this process is not suspended and never gets SIGCONT. So also resume the child after a short
+	// delay.
 	p.resume = time.After(maxPoll)
 }
 

@@ -67,16 +67,14 @@ func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal)
 	}
 	restoreDefault(s)
 	defer catchSuspension(signals)
-	// Suspend the process before this function returns. To do so, block the signal s, send it to this thread, and unblock it.
-	// Unblocking delivers the signal at once.
-	//
-	// With wholeGroup, this process gets a second s as a member of the group. That is harmless: when the process resumes, SIGCONT
-	// discards pending stop signals.
+	// The process must be suspended before this function returns. So send the signal to this thread while it is blocked. Unblocking
+	// then delivers it at once.
 	var blocked, before unix.Sigset_t
 	blocked.Val[0] = 1 << (s - 1)
 	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &before)
 	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s)
 	if wholeGroup {
+		// This process is in the group, so it gets the signal twice. That is harmless, because SIGCONT discards pending stop signals.
 		_ = unix.Kill(0, s)
 	}
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// idleSignals returns a channel for signal.Notify. Each signal on it suspends this process, as SIGTSTP does by default. The channel is
-// needed because package os/signal cannot restore that default once it has caught the signal.
+// idleSignals returns a signal channel that imitates the default action of SIGTSTP: it suspends this process. Package os/signal cannot
+// restore the real default once it has caught the signal.
 var idleSignals = sync.OnceValue(func() chan os.Signal {
 	signals := make(chan os.Signal, 1)
 	go func() {

@@ -26,10 +26,10 @@ var (
 	BackupIdentity      = define("CONCORD_BACKUP_IDENTITY")
 )
 
-// Environment variables that configure a member. This list has only the path of the settings file, and the variables that other CLI
-// commands also read. For any other setting, [OfSetting] returns the variable's name.
+// Environment variables that configure a member. Most settings are not listed here; [OfSetting] returns the names of their variables.
 var (
-	Config              = define("CONCORD_CONFIG")
+	Config = define("CONCORD_CONFIG")
+	// Other CLI commands read the following variables too.
 	Cluster             = define("CONCORD_CLUSTER")
 	Secret              = define("CONCORD_SECRET")
 	SecretFile          = define("CONCORD_SECRET_FILE")

@@ -34,10 +34,7 @@ func Wrap(l *slog.Logger) *slog.Logger {
 	return slog.New(handler{next: l.Handler(), queue: &queue{root: l.Handler()}})
 }
 
-// Flush waits until the queued log records of l are written. It does nothing if l has no queue.
-//
-// Flush gives up one second after the write that is now in progress began. So if the log output is stuck, repeated calls do not each
-// wait a second.
+// Flush waits up to one second until the logger's queued records are written. It does nothing if the logger has no queue.
 func Flush(l *slog.Logger) {
 	if l == nil {
 		return
@@ -52,6 +49,7 @@ func Flush(l *slog.Logger) {
 	if drained == nil {
 		return
 	}
+	// The timeout counts from the start of the current write. So if the output is stuck, repeated calls do not each wait a second.
 	select {
 	case <-drained:
 	case <-time.After(flushTimeout - time.Since(busySince)):

@@ -8,11 +8,11 @@ import "time"
 // clock. The wait is never longer than interval.
 func After(interval time.Duration) <-chan time.Time { return time.After(delay(time.Now(), interval)) }
 
-// delay returns the time until the next multiple of interval. If that time is very short, it returns a whole interval instead.
-// Otherwise a periodic task whose timer fired slightly early would run twice in a row.
+// delay returns how long a periodic task should sleep: normally until the next multiple of interval.
 func delay(now time.Time, interval time.Duration) time.Duration {
 	if wait := now.Truncate(interval).Add(interval).Sub(now); wait > interval/16 {
 		return wait
 	}
+	// The timer may have fired slightly early. Sleep for a whole interval, so that the task does not run twice in a row.
 	return interval
 }

@@ -179,8 +179,7 @@ func (e *Events) membership(m observe.Membership) {
 	e.countKind(membersAdded, int(m.Kind), int(observe.MemberDemoted))
 }
 
-// countKind increments the counter for one kind of event. The kinds are numbered from 1 to "last", and their counters start at
-// e.counters[first]. Other kinds are ignored.
+// countKind counts one event of the given kind. e.counters[first] is the counter for kind 1. Unknown kinds are ignored.
 func (e *Events) countKind(first, kind, last int) {
 	if kind >= 1 && kind <= last {
 		e.counters[first+kind-1].Add(1)

@@ -38,10 +38,7 @@ func unknownZone(text string) error {
 	return fmt.Errorf("the time zone %s is unknown or ambiguous; write UTC, an offset such as +01:00, or a name such as Europe/Paris", text)
 }
 
-// inZone interprets the date and the time of day in wall as a local time of the given zone. The location of wall (UTC) has no meaning.
-//
-// Daylight saving time can skip a local time, which is an error, or repeat it. An abbreviation such as CEST selects one of the two
-// occurrences.
+// inZone interprets a wall-clock date and time, passed as UTC, as a local time in the given zone.
 func inZone(wall time.Time, zone *time.Location, abbreviation string) (time.Time, error) {
 	var found []time.Time
 	for _, near := range []time.Duration{-48 * time.Hour, 0, 48 * time.Hour} {
@@ -55,6 +52,7 @@ func inZone(wall time.Time, zone *time.Location, abbreviation string) (time.Time
 		return time.Time{}, fmt.Errorf("%s does not exist in this time zone, because the clocks were set forward; write an earlier or later time",
 			wall.Format("2006-01-02 15:04"))
 	}
+	// When daylight saving time ends, a local time can occur twice. An abbreviation such as CEST selects one of the two.
 	if abbreviation != "" {
 		found = slices.DeleteFunc(found, func(t time.Time) bool { return !strings.EqualFold(t.Format("MST"), abbreviation) })
 	}
