@@ -6,10 +6,12 @@ import (
 	"time"
 )
 
-// Series is a class of history records. Each class has its own share of the history's disk space. A query can combine classes with |.
+// Series is a class of history records. A query can combine classes with |.
 //
-// Revisions that change only keys under a [Quota] get separate shares: 3/16 for [SeriesMain] records, and 1/16 for [SeriesBusy]
-// records. To make room, the normal share of SeriesBusy drops from 7/16 to 3/16 if any quota exists.
+// Each class has its own share of the history's disk space. If any [Quota] exists, the 7/16 share of [SeriesBusy] is split up:
+//   - 3/16 for [SeriesMain] records that change only keys under a quota
+//   - 1/16 for SeriesBusy records that change only keys under a quota
+//   - 3/16 for the other SeriesBusy records
 type Series uint8
 
 // The series.
@@ -79,18 +81,24 @@ type HistoryQuery struct {
 	// Since and Until are inclusive bounds for the time; zero means no bound.
 	Since, Until time.Time
 
-	// Author selects records by their author. It can be a user name, a token name ("token:" is optional), or an [Author.Name]. For the
-	// name "ann@host", "ann" matches too. The values "cluster" and "embedded" also match [Author.Interface]. Selecting by IP address
-	// requires the [ManageAuth] right.
+	// Author selects records by who made the change. It is one of these:
+	//   - a user name
+	//   - a token name, with or without "token:"
+	//   - an [Author.Name]; "ann" also matches "ann@host"
+	//   - "cluster" or "embedded", which also match [Author.Interface]
+	//   - an IP address, which requires the [ManageAuth] right
 	Author string
-	// Own selects only the caller's own changes. The caller is identified by its user ([WithCaller]) and author name ([WithAuthor]), or
-	// by its IP address if it has neither. A former user or token with the same name does not match.
+	// Own selects only the caller's own changes. They are recognized by the identity from [WithCaller] and [WithAuthor], or by the IP
+	// address for an anonymous caller. A deleted user or token with the same name does not match.
 	//
-	// If the field NoChanges is set too, records of keys that the caller may not read are included, without their [Author.Message].
+	// With both Own and NoChanges, the caller also gets its records for keys that it may not read. These records have no
+	// [Author.Message].
 	Own bool
-	// HideRoutine omits automatic changes, such as those of locks and queues (see [KeyClass]). It also omits puts that only renew a TTL
-	// or lease. Manual changes, such as deleting a job, stay visible. So do changes whose author has added a message.
-	// [HistoryPage.Hidden] counts the omitted changes.
+	// HideRoutine omits these routine changes, and counts them in [HistoryPage.Hidden]:
+	//   - automatic changes, such as those of locks and queues (see [KeyClass])
+	//   - puts that only renew a TTL or lease
+	//
+	// It never omits a manual change, such as deleting a job, or a change with an [Author.Message].
 	HideRoutine bool
 	// OnlyDeletions selects the changes that have deleted a key.
 	OnlyDeletions bool
@@ -216,19 +224,19 @@ type AdminChange struct {
 
 // HistoryGap is a range of revisions whose records are missing from the history of a member.
 type HistoryGap struct {
-	// Series is the class of history records that is missing; the other classes are not affected. It is 0 for [GapDisabled] and [GapLost],
-	// which affect all records.
+	// Series says which kind of history records is missing, for example [SeriesAdmin]. 0 means all kinds, as with [GapDisabled] and
+	// [GapLost].
 	Series Series
-	// From and To are the first and last revision of the gap.
+	// From and To are the first and last missing revision.
 	//
-	// From = To+1 is a special case, in which no revision number is missing. A disaster recovery has lost changes after revision To,
-	// and the cluster has reused their revision numbers.
+	// An empty range, such as From=11 and To=10, marks a disaster recovery. The changes after revision 10 were lost, and the cluster
+	// has reused their revision numbers.
 	From, To Revision
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
 	Reason       GapReason
-	// Holder is the name of another member that has some of the missing history records that match the query. HolderAddr is the client
-	// address of that member. Both are empty if no such member has responded.
+	// Holder and HolderAddr are the name and client address of another member to query: it has some of the requested records that are
+	// missing here. Both are empty if no such member has responded.
 	Holder, HolderAddr string
 }
 
@@ -281,8 +289,8 @@ const (
 	// GapMissing: the member lacks the history records because it was absent, its disk was full or too slow, or a file was damaged. The
 	// member copies these records if another member has them.
 	GapMissing
-	// GapLost: the cluster skipped these revisions when it was recovered from a single member. In the recovered cluster, no key changes
-	// from [HistoryGap.From] to [HistoryGap.To]. The lost members may have used these revisions for changes that are now gone.
+	// GapLost means that the cluster skipped these revision numbers when it was recovered from a single member. Any changes that the
+	// lost members made at these revisions are gone.
 	GapLost
 )
 
@@ -300,8 +308,8 @@ type PastRange struct {
 	// Limit is the maximum number of keys per page, including those in [PastRangeResult.Unknown]; see [DefaultHistoryLimit]. Prefer
 	// large pages for a compacted revision, because the member reads the history from disk again for each page.
 	Limit int
-	// KeysOnly omits the values from the result. Keys whose values were excluded or purged from the history are then returned normally,
-	// and not in [PastRangeResult.Unknown]. See [HistorySettings.Exclude] and [History.Purge].
+	// KeysOnly omits the values from the result. A key then appears in [PastRangeResult.KVs] even if the history lacks its value
+	// because of [HistorySettings.Exclude] or [History.Purge].
 	KeysOnly bool
 	Level    ReadLevel
 	// Reserve lets the caller limit the memory of the result, like [Range.Reserve]. While the result grows, the store calls Reserve
@@ -317,10 +325,10 @@ type PastRangeResult struct {
 	KVs []KeyValue
 	// Unknown contains the keys whose state at the revision cannot be determined, in key order.
 	Unknown []UnknownKey
-	// Gaps lists the missing parts of the history that can affect the result, newest first. All are after the requested revision.
+	// Gaps lists the revisions after the requested one whose history records are missing and can affect the result, newest first.
 	//
-	// A key that was deleted during a gap may not appear in the result at all, not even in Unknown. A gap in [SeriesBusy] can hide only
-	// keys with a lease or TTL, and keys that start with [ReservedPrefix].
+	// A key that was deleted in one of these revisions may be absent from both KVs and Unknown. If only [SeriesBusy] records are
+	// missing, this affects only keys with a lease or TTL, and keys under [ReservedPrefix].
 	Gaps []HistoryGap
 	// Next is the [PastRange.Key] for the next page, or nil on the last page. A page can be empty although more follow.
 	Next []byte

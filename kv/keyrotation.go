@@ -12,8 +12,7 @@ type KeyRotation struct {
 	Start bool
 	// Now rotates the keys without a transition period. Clients then get no time to start trusting the new certificate authority.
 	//
-	// If Start is set too, a new rotation replaces a normal one that is in progress. The secrets created by the replaced rotation are
-	// discarded.
+	// Setting both Start and Now abandons a normal rotation in progress, discards its new secrets, and starts over.
 	Now bool
 	// Finish ends the transition period.
 	Finish bool

@@ -16,8 +16,9 @@ type LevelAdmin interface {
 	Level(ctx context.Context) (ClusterLevel, error)
 	// RaiseLevel raises the feature level of the cluster. This cannot be undone, and requires the [ManageCluster] right.
 	//
-	// If a member's Concord version is too old, the error matches [ErrUnsupported] and names the member. But if all such members are
-	// unreachable learners, RaiseLevel removes them instead. They rejoin when they return with a new version.
+	// Some members may run a Concord version that is too old for the level:
+	//   - If all of them are unreachable learners, RaiseLevel removes them. They rejoin after their upgrade.
+	//   - Otherwise, RaiseLevel fails with [ErrUnsupported]. The error names an outdated member.
 	RaiseLevel(ctx context.Context, level uint32) error
 }
 

@@ -10,8 +10,8 @@ const (
 	// MachineTokenPrefix is the name prefix of a machine's root token, as in "machine-n1" for the machine n1. If that name is taken,
 	// the ID of the new token is appended.
 	MachineTokenPrefix = "machine-"
-	// JoinTokenPrefix is the name prefix of the access tokens that represent a join token. The cluster stores one such access token for
-	// each permitted use of the join token.
+	// JoinTokenPrefix starts the names under which join tokens are stored. A join token that may be used three times is stored as three
+	// access tokens.
 	JoinTokenPrefix = "join-"
 	// JoiningTokenPrefix starts the name of a placeholder token. Such a token has no permissions, and only reserves the name of a new
 	// machine.
@@ -25,8 +25,9 @@ func (t *AccessToken) unrecorded() bool {
 	return t.Machine == "" && t.Creator == "" && t.Expires == 0 && t.isRoot()
 }
 
-// MachineName returns the name of the machine that has t as its root token, or "" for other tokens. Tokens created below feature level
-// 3 do not record their machine, so the result then comes from the token's name.
+// MachineName returns the name of the host for which this root token was created, or "" for other tokens.
+//
+// Tokens created below feature level 3 have an empty Machine field. Their name is used instead: "machine-n1" gives "n1".
 func (t *AccessToken) MachineName() string {
 	if name, ok := strings.CutPrefix(t.Name, MachineTokenPrefix); ok && t.unrecorded() {
 		return strings.TrimSuffix(name, "-"+t.ID.String())
@@ -34,8 +35,8 @@ func (t *AccessToken) MachineName() string {
 	return t.Machine
 }
 
-// OfFirstMachine reports whether t is assumed to belong to the machine that created the cluster. This applies to the initial token,
-// named "root", if no machine or creator is recorded for it.
+// OfFirstMachine reports whether t appears to be the token of the host that created the cluster. That is a permanent root token with
+// the name "root" and empty Machine and Creator fields.
 func (t *AccessToken) OfFirstMachine() bool { return t.Name == RootName && t.unrecorded() }
 
 // IsJoinToken reports whether t allows one machine to join the cluster. A join token for n machines is stored as n such access tokens.

@@ -106,11 +106,11 @@ type MemberReport struct {
 	// is true if a log write takes longer than the election timeout.
 	DiskFull, DiskStalled bool
 	// MemoryLimit is the memory limit in bytes; 0 means none. MemoryUsed is the memory that counts towards it.
-	//
-	// MemoryFull is true if the limit is reached. A full member with [Status.Blocked] receives no more changes. A full voter without
-	// Status.Blocked makes the whole cluster reject writes that add data.
 	MemoryLimit, MemoryUsed int64
-	MemoryFull              bool
+	// MemoryFull is true if the member has reached its memory limit. The effect depends on [Status.Blocked]:
+	//   - If Blocked is true, this member receives no more changes.
+	//   - If Blocked is false and the member is a voter, the whole cluster rejects writes that add data.
+	MemoryFull bool
 	// Copy is the progress of the snapshot that the member is receiving from the leader, or nil if it is receiving none.
 	Copy *CopyProgress
 	// Processor is the CPU time that the process has used. A negative value means unknown.

@@ -12,8 +12,8 @@ const (
 	MaxTotalSchemaBytes = 16 << 20
 )
 
-// MaxStrictKeys and MaxStrictBytes apply to each prefix with a strict [Schema]. They limit the number of its keys, and the total size of
-// its keys and values.
+// These constants limit the data under a prefix that uses [Schema.Strict]: the number of keys, and the total size of the keys and
+// values.
 const (
 	MaxStrictKeys  = 2000
 	MaxStrictBytes = 4 << 20
@@ -36,9 +36,10 @@ type Schema struct {
 	Document string
 	// Warn makes the member accept writes that violate the schema. The member only counts and logs the violations.
 	Warn bool
-	// Strict makes the cluster validate the whole prefix on each write. After the write, the keys under the prefix must together match
-	// the schema, or the prefix must be empty. This includes the writes that [Schema] lists as exempt, such as range deletions. Strict
-	// needs feature level 4.
+	// Strict validates all keys under the prefix together, on each write. A write must leave the prefix either valid or empty. Even the
+	// writes that [Schema] lists as exempt are checked, such as range deletions.
+	//
+	// Strict needs feature level 4.
 	Strict bool
 }
 
@@ -49,8 +50,8 @@ type Violation struct {
 	Rule, Expected string
 	// Warn is true if the violation does not prevent the write.
 	Warn bool
-	// OptionalMap is set if the write deletes a required key inside an optional section. It is the key prefix of the innermost such
-	// section. For example, it is "tls/" if "tls/cert" is required, but "tls/" may be absent as a whole.
+	// OptionalMap is set if a key cannot be deleted alone, but a prefix that contains it can be deleted as a whole. It is the longest
+	// such prefix. For example, it is "tls/" if that section is optional but requires "tls/cert".
 	OptionalMap string
 }
 
@@ -76,9 +77,9 @@ type SchemaAdmin interface {
 	Schemas(ctx context.Context) ([]Schema, error)
 	// Schema returns the schema that was set for exactly this prefix, or [ErrSchemaNotFound].
 	Schema(ctx context.Context, prefix string) (Schema, error)
-	// SetSchema creates or replaces a schema. Existing keys are checked only if the schema is strict. Schemas cannot be nested: SetSchema
-	// fails if the prefix lies inside the prefix of another schema, or the reverse. If s replaces a strict schema, the new schema is strict
-	// too, unless s.Warn is set.
+	// SetSchema creates or replaces a schema. It fails if the prefixes of two schemas would be nested, such as "app/" and "app/db/".
+	//
+	// Existing keys are checked only with [Schema.Strict]. A replacement inherits Strict from the old schema, unless s.Warn is set.
 	SetSchema(ctx context.Context, s Schema) error
 	RemoveSchema(ctx context.Context, prefix string) error
 	// CheckWrites returns the schema violations that ops would cause, without executing ops. It checks puts, and deletions of single

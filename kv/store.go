@@ -60,10 +60,10 @@ type CallbackWatcher interface {
 
 // WatchHandler receives the batches of a [CallbackWatch].
 type WatchHandler interface {
-	// Take receives the next batch, or the error that ended the watch. The store calls
-	// Take from its own goroutines, one call at a time. If Take returns false, the watch
-	// ends and Take is not called again. Otherwise the last call of Take receives an
-	// error, even if the context of the watch was canceled.
+	// Take receives the next batch. If it returns false, the watch ends and Take is not called again. If the watch ends for any other
+	// reason, including a canceled context, Take is called once more with the error.
+	//
+	// The store calls Take from its own goroutines, one call at a time.
 	Take(b WatchBatch, err error) (more bool)
 }
 

@@ -27,9 +27,10 @@ type Txn struct {
 	Reserve func(bytes int64) error
 }
 
-// RequestID identifies a request, so that a client can retry it safely. The store
-// retains the results of the last 64 sequence numbers of each client, for five minutes
-// of cluster time. For lower sequence numbers, it returns [ErrRequestTooOld].
+// RequestID identifies a request, so that a client can retry it safely.
+//
+// The store remembers the results of each client's last 64 sequence numbers, and rejects lower numbers with [ErrRequestTooOld]. It
+// keeps the results for five minutes on the cluster's clock ([Time]).
 type RequestID struct {
 	// Client is a random number that each client process chooses once.
 	Client [16]byte

@@ -85,8 +85,9 @@ type API struct {
 
 func (e API) Name() string { return nameOf(apiNames[:], e.Op) }
 
-// Phases says when each phase of a write ended, measured from the start of the write. The times therefore never decrease from field to
-// field, except that 0 means unknown. Writes in the same log entry have the same times for the phases Queued to Applied.
+// Phases holds the time from the start of a write to the end of each of its phases, in order. 0 means unknown.
+//
+// Writes in the same log entry share all times except Answered.
 type Phases struct {
 	// Queued is the time until the write left this member's queue, to be appended to the log or sent to the leader.
 	Queued time.Duration

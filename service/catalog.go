@@ -41,9 +41,10 @@ type InvalidKey struct {
 	Reason string `json:"reason"`
 }
 
-// Healthy returns the instances that clients should use. Normally, these are the instances that are up. During a [Service.MassFailure],
-// it also returns the failed instances that are marked as Retained. If this gives no instances, it falls back to those in the state
-// [Unknown]. Finally, it omits each instance that lacks one of the given tags.
+// Healthy returns the instances that clients should use, filtered to those that have all given tags.
+//
+// Clients should use the instances that are up, and those marked as Retained during a [Service.MassFailure]. If the whole service has
+// none of either, the instances in the state [Unknown] are used instead.
 func (s Service) Healthy(tags ...string) []Instance {
 	healthy := s.filter(func(in *Instance) bool { return in.State == Up || in.Retained })
 	if len(healthy) == 0 {
@@ -88,15 +89,15 @@ type Catalog struct {
 	services map[string]map[string]*entry // by name and ID
 }
 
-// entry contains all stored data of one service instance: its registration, health state and maintenance state. It also contains the
-// copies of the registration that are saved when this instance crashes, or when many instances fail at once. Each part has its own key,
-// and can be missing.
+// entry contains all stored data of one service instance. The data comes from several keys, any of which can be missing.
 type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; instance is then nil
 	created  kv.Revision
+	// This copy of the instance is saved when many instances fail at once.
 	retained *Instance
-	crashed  *Instance
+	// This copy of the instance is saved when it crashes.
+	crashed *Instance
 	// checked is the modification revision of the key that stores the health state of the
 	// instance, or 0 if this key does not exist.
 	checked kv.Revision

@@ -66,8 +66,7 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 			if kind != servicekey.Retained && kind != servicekey.Crash {
 				continue
 			}
-			// Delete the key only if it is unchanged. Otherwise a delayed duplicate of this request could delete a key that describes a
-			// later failure of the instance.
+			// Delete the key only if it is unchanged, so that a delayed duplicate of this request cannot erase a newer failure.
 			deletion := kv.Txn{Compare: []kv.Compare{unchangedSince(k.Key, k.ModRevision)}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}
 			deletions = append(deletions, kv.Op{Kind: kv.OpTxn, Txn: &deletion})
 		}
@@ -78,8 +77,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		}
 	}
 	found := before.Service(name)
-	// Return only the IDs of failed service instances. Do not take the IDs from the keys deleted above, because some of these keys can
-	// be saved copies of healthy instances.
+	// Collect the IDs of the failed instances. The list of deleted keys would give too many IDs, because it can include backup copies
+	// of healthy instances.
 	retained := found.filter(func(in *Instance) bool { return in.Retained })
 	for _, in := range slices.Concat(retained, found.Crashed) {
 		ids = append(ids, in.ID)

@@ -74,8 +74,8 @@ const (
 	// pausePerInstance slows down [Watch] for large services: with n instances, it pauses for n*pausePerInstance between two results.
 	// Each result lists all instances. Without the pause, changing all n instances would produce n results and take O(n²) time.
 	pausePerInstance = 20 * time.Microsecond
-	// massFailureDelay is how long Watch holds back a result in which most instances have suddenly disappeared. This gives the leader
-	// time to detect a mass failure and put them back; see [Service.MassFailure].
+	// massFailureDelay is how long Watch waits before it reports that most instances have disappeared. The leader may restore them in
+	// this time; see [Service.MassFailure].
 	massFailureDelay = 50 * time.Millisecond
 )
 
@@ -126,8 +126,8 @@ func (s Service) clone() Service {
 	return s
 }
 
-// halved reports whether a service has just lost more than half of its healthy instances. This may be a mass failure that the leader
-// has not detected yet; see [Service.MassFailure]. It returns false if the service had fewer than five instances.
+// halved reports whether a service of five or more instances has just lost over half of its healthy ones. This is an early sign of a
+// [Service.MassFailure].
 func halved(before, after Service) bool {
 	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
 }

@@ -58,9 +58,8 @@ func Enable(ctx context.Context, s kv.KV, name, id string) error {
 	})
 }
 
-// changeMaintenance disables or enables a service instance. The callback receives the instance's registration and health state, and
-// returns the operations to execute. Both arguments are zero if the instance is not registered. If either changes concurrently,
-// changeMaintenance starts again.
+// changeMaintenance disables or enables a service instance, by executing the operations that the callback returns. After a concurrent
+// change, it calls the callback again.
 func changeMaintenance(ctx context.Context, s kv.KV, ref servicekey.Ref, plan func(*kv.KeyValue, servicekey.HealthValue) []kv.Op) error {
 	keys := [][]byte{ref.InstanceKey(), ref.HealthKey(), ref.RetainedKey(), ref.MaintenanceKey()}
 	for {
@@ -76,6 +75,7 @@ func changeMaintenance(ctx context.Context, s kv.KV, ref servicekey.Ref, plan fu
 		if instance != nil && stored != nil && stored.ModRevision >= instance.CreateRevision {
 			health = servicekey.ParseHealth(stored.Value)
 		}
+		// If the instance is not registered, the callback receives zero values.
 		t := kv.Txn{Success: plan(instance, health)}
 		for i, k := range found.KVs[:2] {
 			unchanged := kv.Compare{Key: keys[i], Target: kv.CompareMod}

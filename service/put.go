@@ -77,8 +77,7 @@ func invalidTTL(ttl time.Duration) error {
 	return invalidf("invalid TTL %v: must be at least %v", ttl, MinTTL)
 }
 
-// validate checks an instance before it is registered. If s can list the members, it also rejects a health check that targets a
-// member's port. This only gives the caller an early error: the members enforce the same rule whenever a health check connects.
+// validate checks a service instance before it is registered.
 func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	in, err := in.Validate()
 	if err == nil && in.extension() != "" {
@@ -93,6 +92,7 @@ func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 		return in, err
 	}
 	host, port, _ := in.Check.Target() // valid after Validate
+	// A health check must not connect to a member's port. The members enforce this themselves; checking it here gives an earlier error.
 	if err := target.CheckPort(target.HostsOf(members), host, port); err != nil {
 		return in, invalidf("invalid check: %w", err)
 	}
@@ -133,9 +133,9 @@ func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, err
 	return &stored, nil
 }
 
-// hasCheck reports whether a service instance has a health check. The arguments are the instance's health key and its registration key.
-// The existence of the health key is no proof, because disabling an instance also creates that key.
+// hasCheck reports whether a stored service instance has a health check.
 func hasCheck(health, instance kv.KeyValue) bool {
+	// A disabled instance has a health key even if it has no health check.
 	if h := servicekey.ParseHealth(health.Value); h.Disabled {
 		return h.CheckState != ""
 	}
@@ -181,12 +181,13 @@ func explainPermission(in Instance, err error) error {
 	return fmt.Errorf("%w: the registration needs the permission to write %s", err, needed)
 }
 
-// putOps returns the operations that register a service instance, which must be valid. lease can be 0. If the instance has a health
-// check, the last operation stores its health state. Without a stored state, the instance would appear as "up" before its first check.
+// putOps returns the operations that register a valid service instance. The lease can be 0.
 func putOps(in Instance, lease kv.LeaseID, health servicekey.HealthValue) []kv.Op {
 	r := in.ref()
 	ops := []kv.Op{{Kind: kv.OpPut, Key: r.InstanceKey(), Value: in.Value(), Lease: lease}}
 	if in.Check != nil {
+		// Store a health state too, or the instance would appear as "up" before its first check. A caller relies on this operation
+		// being last.
 		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: r.CheckKey(), Value: in.Check.value(), Lease: lease},
 			kv.Op{Kind: kv.OpPut, Key: r.HealthKey(), Value: health.Value(), Lease: lease})
 	}
@@ -225,11 +226,8 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 }
 
-// detachCheck keeps a health check from testing the old address of a service instance that has moved. It acts only if the client may
-// not delete the check itself.
-//
-// The leader deletes every check that is older than its instance. So detachCheck deletes the instance. The next write creates the
-// instance anew, and the leader then deletes the check.
+// detachCheck keeps a leftover health check from testing the old address of a service instance. Call it before writing an instance that
+// has no check.
 func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.HealthKey())
@@ -243,6 +241,8 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	// Test whether the caller may delete the health check. A transaction without conditions never executes
 	// its Failure branch, but the store checks the permissions of both branches.
 	_, err = s.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: r.CheckKey()}}})
+	// Without permission to delete the check, delete the instance, which the caller then recreates. The leader deletes any check that
+	// is older than its instance.
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		_, err = s.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: instance.Key, Target: kv.CompareMod, Number: int64(instance.ModRevision)}},
@@ -252,11 +252,8 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck decides whether an updated service instance can keep its health state. This requires the same address, port and health
-// check as before.
-//
-// If so, it returns transaction conditions that protect the update against concurrent changes. It returns nil otherwise, or if the
-// caller may not read the stored instance.
+// sameCheck tests whether a service instance is already stored with the same address, port and health check. If so, it returns
+// transaction conditions that hold while this stays true. It returns nil if they differ, or if the caller may not read them.
 func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
@@ -285,8 +282,8 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 		return err
 	}
 	res, err := retry.DeleteCurrent(keyclass.Intervention(ctx, "service deregister"), s, ref.InstanceKey(), deleteOps(ref))
-	// res.Succeeded is false if the instance has registered again during this call. Return no error then: the outcome is the same as a
-	// deregistration followed by a new registration.
+	// If the instance has registered again during this call, res.Succeeded is false. Report success, as if the deregistration had come
+	// first.
 	if err == nil && res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted+res.Ops[2].Deleted == 0 {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
@@ -303,18 +300,17 @@ func DeregisterWithLease(ctx context.Context, s kv.KV, name, id string, lease kv
 	return deleteOwn(ctx, s, ref, lease)
 }
 
-// deleteOwn removes a service instance if it has the given lease. The transaction also requires that the key is unchanged since this
-// call read it. Otherwise, a delayed duplicate of the transaction could delete a later registration with the same lease.
+// deleteOwn removes a service instance if it has the given lease.
 func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseID) (removed bool, err error) {
 	key := ref.InstanceKey()
 	found, err := s.Range(ctx, kv.Range{Key: key, KeysOnly: true})
 	if err != nil {
 		return false, err
 	}
+	// Require an unchanged key, so that a delayed duplicate of this request cannot delete a later registration with the same lease.
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	// The service instance may have expired already. In that case, delete what it has left behind: its crash record (CrashKey) and its
-	// saved copy (RetainedKey).
+	// The service instance may have expired already. In that case, delete the keys that it has left behind (CrashKey and RetainedKey).
 	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),

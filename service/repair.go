@@ -19,9 +19,7 @@ type registered struct {
 	deregistered bool
 }
 
-// repair recreates the missing keys of service instances. A key can disappear while its lease is still valid. The leader may have
-// removed it after [Check.RemoveAfter], or another process may have used the same ID and then exited. repair skips instances that a
-// client has deregistered. The caller holds r.mu.
+// repair recreates the missing keys of service instances, unless a client has deregistered them. The caller holds r.mu.
 func (r *Registration) repair(ctx context.Context) error {
 	all := slices.DeleteFunc(slices.Collect(maps.Values(r.instances)), func(in *registered) bool { return in.deregistered })
 	for batch := range slices.Chunk(all, repairBatch) {
@@ -37,6 +35,8 @@ func (r *Registration) repair(ctx context.Context) error {
 			switch found := res.Ops[i].Range.KVs; {
 			case res.Revision < in.present: // the member lags
 			case len(found) == 0:
+				// A key can vanish despite a valid lease. The leader may have applied [Check.RemoveAfter], or another process with the
+				// same instance ID may have exited.
 				if err := r.restore(ctx, in); err != nil {
 					return err
 				}
@@ -61,8 +61,7 @@ func (r *Registration) restore(ctx context.Context, in *registered) (err error) 
 		return nil
 	}
 	health := servicekey.HealthValue{State: string(Unknown)}
-	// The service instance may have been removed for failing its health check. So register it again as Down instead of Unknown, to keep
-	// clients from sending requests to it.
+	// The instance may have been removed for failing its health check. Register it as Down, so that clients do not use it yet.
 	if in.Check != nil && in.Check.RemoveAfter > 0 {
 		health = servicekey.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
 	}

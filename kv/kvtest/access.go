@@ -258,7 +258,6 @@ func accessRevoke(a *tokenEnv) {
 }
 
 // accessExpire tests that the expiry of an access token ends its watches, even if no key changes. Other tokens must remain valid.
-// Tokens expire in cluster time.
 func accessExpire(a *tokenEnv) {
 	long, _ := a.create(kv.NewAccessToken{Roles: []string{"reader"}, TTL: time.Hour})
 	short, _ := a.create(kv.NewAccessToken{Roles: []string{"reader"}, TTL: 2 * time.Second})

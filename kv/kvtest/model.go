@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Model is a simple [kv.Store] in memory, for tests of programs and as a reference for other
-// stores. Its cluster time advances only by [Model.Advance]. Model is safe for concurrent use.
+// Model is a simple [kv.Store] in memory, for tests of programs and as a reference for other stores. Its clock moves only when you call
+// [Model.Advance]. Model is safe for concurrent use.
 type Model struct {
 	limits kv.Limits
 

@@ -156,9 +156,9 @@ func onceCases() []testCase {
 	}
 }
 
-// The method once returns t with a request ID. The client ID starts with the key prefix of the test
-// case, so that different test cases use different client IDs.
+// The method once adds a request ID to the transaction, so that the store executes it only once.
 func (e *testEnv) once(client string, seq uint64, t kv.Txn) kv.Txn {
+	// The prefix gives each test case its own client IDs.
 	copy(t.ID.Client[:], e.prefix+client)
 	t.ID.Seq = seq
 	return t

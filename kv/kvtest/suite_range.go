@@ -201,8 +201,12 @@ func rangeBounds(e *testEnv) {
 	a := e.put("a", "").Revision
 	e.puts("b", "c")
 	e.put("a", "")
-	// The variable a contains a revision. The keys "a", "b" and "c" were created at the revisions
-	// a, a+1 and a+2. They were last modified at the revisions a+3, a+1 and a+2.
+	// The keys now have these revisions:
+	//
+	//	key  created  modified
+	//	"a"  a        a+3
+	//	"b"  a+1      a+1
+	//	"c"  a+2      a+2
 	for _, c := range []struct {
 		name string
 		r    kv.Range

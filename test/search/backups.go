@@ -174,15 +174,14 @@ func (c *cluster) rebuildFrom(reader *series.Reader, at time.Time) (kv.Status, e
 	return rebuilt.Status(), checkRestoredTime(at, rebuilt, c.raft.appliedAt(index), c.raft.appliedAt(index+1))
 }
 
-// checkRestoredTime checks a point-in-time restore. The restored state must contain no change from after the requested time. It may
-// lack the changes of the last 5 s; if it lacks older ones, the restore must warn.
-//
-// lastChange and nextChange are the times at which the cluster applied the last restored entry and the next one.
+// checkRestoredTime checks that a point-in-time restore has stopped at the requested time. lastChange is when the cluster applied the
+// last restored entry, and nextChange is when it applied the following entry.
 func checkRestoredTime(at time.Time, rebuilt *series.Rebuilt, lastChange, nextChange time.Time) error {
 	const precision = 5 * time.Second               // during a failure
 	if lastChange.After(at.Add(time.Millisecond)) { // backups store milliseconds
 		return fmt.Errorf("the state of %v contains a change of %v", at, lastChange)
 	}
+	// A restore may silently miss the last few seconds of changes. It must warn if it misses more.
 	lacksChange := !nextChange.IsZero() && nextChange.Before(at.Add(-precision))
 	if lacksChange && rebuilt.UnknownUntil.IsZero() {
 		return fmt.Errorf("the state of %v lacks a change of %v, without a warning", at, nextChange)

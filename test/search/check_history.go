@@ -61,8 +61,8 @@ type watchRecord struct {
 type keyWatch struct {
 	watchRecord
 	key string
-	// memberSawAll is true if one member served the whole watch, and loaded no snapshot meanwhile. That member has seen every change of
-	// the key. So the watch must survive a compaction of revisions that did not change the key.
+	// memberSawAll is true if one member served the whole watch without loading a snapshot. A compaction may then end the watch only if
+	// it deletes an undelivered change of the key.
 	memberSawAll bool
 }
 
@@ -75,8 +75,7 @@ type watchBatch struct {
 type expiry struct {
 	key string
 	ttl time.Duration
-	// age is an upper bound for how long the key lived after its TTL was last set or renewed. It is measured from sending that request
-	// until a read found the key missing.
+	// age is the time from sending the last request that set or renewed the TTL until a read found the key missing.
 	age time.Duration
 }
 
@@ -111,15 +110,15 @@ func (h *history) reject(t kv.Txn, err error) {
 	}
 }
 
-// check verifies all results that the clients have recorded. It must run outside the testing/synctest bubble, because the
-// linearizability check needs a timeout in real time. That check also detects lost writes, because the clients read all keys
-// after each round of faults.
+// check verifies all results that the clients have recorded. Call it outside the testing/synctest bubble, because it needs a timeout in
+// real time.
 func (h *history) check() error {
 	changes, err := checkWatches(h.watches)
 	proven := slices.Concat(h.seen, provenChanges(h.operations.Operations()))
 	errs := []error{
 		err, checkDelivered(changes, proven), checkExpiries(h.expiries), checkOnce(changes),
 		checkRejected(h.rejected, slices.Concat(proven, slices.Concat(slices.Collect(maps.Values(changes))...))),
+		// The linearizability check also finds lost writes, because the clients read all keys after each round of faults.
 		h.operations.Check(lincheck.Options{Timeout: 5 * time.Minute}),
 	}
 	for _, w := range h.keyWatches {
@@ -161,8 +160,7 @@ func checkRejected(rejected map[string]error, changes []change) error {
 	return nil
 }
 
-// check returns an error if the watch w has missed or reordered changes of its key. It is also an error if a compaction has ended w
-// unnecessarily. The map "all" contains the expected changes of every key, by revision.
+// check returns an error if the watch has missed or reordered changes of its key. The argument holds the changes of all keys.
 func (w keyWatch) check(all map[kv.Revision][]change) error {
 	if len(w.batches) == 0 {
 		return nil
@@ -187,6 +185,7 @@ func (w keyWatch) check(all map[kv.Revision][]change) error {
 	if w.compacted == 0 {
 		return nil
 	}
+	// A compaction has ended the watch. That is correct only if the watch may have missed a change.
 	for revision := last + 1; revision <= w.compacted; revision++ {
 		changes, known := all[revision]
 		if !w.memberSawAll || !known || slices.ContainsFunc(changes, changesKey) {
@@ -256,10 +255,10 @@ func provenChanges(operations []lincheck.Operation) (changes []change) {
 	return changes
 }
 
-// checkDelivered checks that the watches have not missed a change that a client has seen. Revisions without any watch event are not
-// checked. They may have been compacted before a watch could read them.
+// checkDelivered checks that the watches have not missed a change that a client has seen.
 func checkDelivered(delivered map[kv.Revision][]change, proven []change) error {
 	for _, c := range proven {
+		// Skip revisions that no watch has delivered. They may have been compacted before a watch could read them.
 		if events, known := delivered[c.revision]; known && !slices.Contains(events, c) {
 			return fmt.Errorf("a client has seen %+v, but the watches have delivered %+v", c, events)
 		}

@@ -26,8 +26,8 @@ type raftChecker struct {
 	hashes     map[uint64]uint64       // of the state, by index
 	lastChange uint64                  // the highest index of a membership change
 	votes      map[ballot]kv.MemberID
-	// forbidden lists the members that must never send a Raft message again, each with the reason. Their stored vote or log entries are
-	// gone, and they are expected to detect this loss themselves.
+	// The map forbidden holds the members that have lost their stored vote or log entries, each with an explanation. They must notice
+	// the loss and never send a Raft message again.
 	forbidden map[kv.MemberID]string
 	appends   map[[2]kv.MemberID]repeatedAppend // by leader and follower
 	suspended bool                              // while a disaster breaks the conditions of Raft
@@ -45,8 +45,8 @@ type repeatedAppend struct {
 	copies      int
 }
 
-// maxCopies is how many times in a row a leader may send the same entries to a follower before the test fails. Message loss alone stays
-// far below this limit, because a leader resends entries only after the follower has responded.
+// maxCopies is how many times in a row a leader may send the same entries to a follower. Lost messages cause far fewer repeats, because
+// a leader waits for a response before it resends.
 const maxCopies = 10
 
 type ballot struct {
@@ -187,8 +187,7 @@ func (r *raftChecker) checkVote(name string, b ballot, candidate kv.MemberID) {
 	r.votes[b] = candidate
 }
 
-// checkCampaign checks that the log of a Raft candidate contains at most one membership change that the candidate has not
-// applied. Otherwise, the majority that elects it might share no member with a majority of the current voters.
+// checkCampaign checks that a Raft candidate has at most one unapplied membership change in its log.
 func (r *raftChecker) checkCampaign(name string, applied uint64, m *raftpb.Message) {
 	last := m.GetIndex()
 	if r.entries[last].term != m.GetLogTerm() {
@@ -200,6 +199,7 @@ func (r *raftChecker) checkCampaign(name string, applied uint64, m *raftpb.Messa
 			changes = append(changes, index)
 		}
 	}
+	// After two membership changes, a majority of the old voters may not overlap with a majority of the new voters.
 	if len(changes) > 1 {
 		r.report.fail("%s campaigns without the membership changes at the indexes %v, which are in its log", name, changes)
 	}

@@ -33,8 +33,7 @@ func (c *cluster) checkCleanup() error {
 			if err := c.writeAndCutLog(p); err != nil {
 				return err
 			}
-			// Fail the test at once, instead of returning an error that await would retry. A retry would hide the surplus snapshots,
-			// because CutLog deletes old ones.
+			// Fail at once if there are too many snapshots. A retry would delete the old ones and hide the bug.
 			if n := p.snapshotsAtSync.Load(); n > maxSnapshots {
 				c.report.fail("%s has kept %d snapshots, want at most %d", p.machine.name, n, maxSnapshots)
 			}
@@ -61,15 +60,13 @@ func (c *cluster) writeAndCutLog(p *process) error {
 
 func (p *process) logStats() kv.LogStats { return p.node.Load().Wiring().Stats.Figures().Log }
 
-// checkLeftovers returns an error if the member has failed to delete obsolete data: old log entries, temporary snapshot files or
-// outdated copies of its data. Log entries up to the given index count as obsolete, so all snapshots of the member must include that
-// index.
+// checkLeftovers returns an error if the member still has obsolete files or log entries. Pass a log index that all snapshots of the
+// member include.
 func (p *process) checkLeftovers(covered kv.Index) error {
 	if first := p.logStats().First; first <= covered {
 		return fmt.Errorf("the log still has entry %d, although the snapshots contain entry %d", first, covered)
 	}
-	// Look for leftover temporary files only in the snapshot directory. Those of the log, the history and member.json have fixed names,
-	// so they cannot accumulate.
+	// Temporary files can pile up only in the snapshot directory. Elsewhere they have fixed names.
 	names, _ := p.machine.disk.ReadDir(snapshotDir)
 	if slices.ContainsFunc(names, func(name string) bool { return path.Ext(name) == ".tmp" }) {
 		return fmt.Errorf("a temporary file remains among the snapshots %v", names)

@@ -99,14 +99,11 @@ func (s *machineState) markDamaged() {
 	s.faultyID = s.id
 }
 
-// endExcuses is called when the cluster has recovered from an injected fault. From now on, the test no longer tolerates failures of
-// this member.
-//
-// The exception is disk damage, which the member may notice much later. The test tolerates it until the member has rejoined with a new
-// ID.
+// endExcuses makes the test stop tolerating failures of this member. Call it when the cluster has recovered from an injected fault.
 func (s *machineState) endExcuses() {
 	s.diverged = false
 	s.removing = false
+	// A member may notice disk damage much later, so tolerate the damage until the member has rejoined with a new ID.
 	if s.id != s.faultyID {
 		s.damaged = false
 		s.oldCopy = false
@@ -147,8 +144,8 @@ func (c *cluster) planned() []*machine {
 	return slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m.state().retired })
 }
 
-// expectedNumbers lists the machines that can take part in the test round r, by machine number. These are the current machines, and one
-// new machine for each planned "join".
+// expectedNumbers returns the numbers that identify the simulated machines of a test round. It includes the machines that will join
+// during the round.
 func (c *cluster) expectedNumbers(r round) (numbers []int) {
 	for _, m := range c.planned() {
 		numbers = append(numbers, m.number)

@@ -28,8 +28,8 @@ type lockChecker struct {
 
 	mu      sync.Mutex
 	holders map[string][]holder // by the name of the lock or the job
-	// revoked contains the leases that the simulated operator has tried to revoke. A client with such a lease no longer counts as
-	// a lock holder, because it learns of the revocation only after a delay.
+	// The set revoked holds the leases that the test has tried to revoke. The checker ignores their locks, because a client notices a
+	// revocation only after a delay.
 	revoked  map[kv.LeaseID]bool
 	added    []string // the jobs whose creation was acknowledged
 	finished map[string]bool

@@ -34,8 +34,8 @@ func (a *action) destroy(r rebuild) {
 	a.rebuild.Store(&r)
 }
 
-// startNewHistory rebuilds a destroyed cluster, resets the test's Raft and lock checkers, and returns the new cluster's first revision.
-// The callback r restores the data on one machine. All other machines rejoin with empty disks.
+// startNewHistory rebuilds a destroyed cluster, and returns its new first revision. The callback restores the data of one member, and
+// the others rejoin with empty disks.
 func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
 	c.stopAll()
 	founder, status, err := r()
@@ -199,8 +199,8 @@ func (a *action) takeBackup() rebuild {
 	return nil
 }
 
-// restore restores a backup file on a random machine, like 'concord restore'. The given revision was acknowledged before the backup
-// started, so the test fails if the backup lacks it.
+// restore restores a backup file on a random machine, like 'concord restore'. The test fails if the backup lacks the given revision, so
+// pass one that was acknowledged before the backup started.
 func (a *action) restore(file []byte, written kv.Revision) (*machine, kv.Status, error) {
 	m := pick(a.rng, a.planned()...)
 	if err := wipe(m.disk); err != nil {
@@ -266,9 +266,8 @@ func restoreBackup(a *action) {
 	})
 }
 
-// restoreOldCopies is a fault that makes a majority lose acknowledged writes. It replaces the data of all machines except a.target with
-// outdated copies. The member on a.target must then stop serving; Concord guarantees nothing else in this case. Finally, the test
-// restores the cluster from a backup.
+// restoreOldCopies makes a majority lose acknowledged writes: it resets all members except a.target to old copies of their data.
+// Concord then guarantees only that the target stops serving.
 func restoreOldCopies(a *action) {
 	a.later(func() {
 		restore := a.takeBackup()
@@ -292,10 +291,8 @@ func restoreOldCopies(a *action) {
 	})
 }
 
-// splitHistory makes the log of the target member diverge from the other logs.
-//
-// All members commit the value A for a key. While the target is down, the others are reset to old copies of their data, and commit the
-// value B. After the target restarts, only one value may be served: A if the target becomes the leader, and otherwise B.
+// splitHistory makes the target member and the other members commit different values for one key. It checks that only one of the values
+// is served afterwards.
 func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	const key = "split"
 	a.raft.suspend()
@@ -311,6 +308,7 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 		}
 	}
 	a.stopAll()
+	// Reset the other members to old copies of their data, so that they forget the first value.
 	for m, old := range copies {
 		if err := errors.Join(wipe(m.disk), copyData(old, m.disk)); err != nil {
 			return err

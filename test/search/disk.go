@@ -130,12 +130,11 @@ func (f processFile) Allocate(off, n int64) error {
 	return f.disk.change(func() error { return f.File.Allocate(off, n) })
 }
 
-// Sync syncs the file. Injected disk delays and hangs affect only Raft log segments and snapshots.
-//
-// Other files are exempt because a member syncs them while it holds a mutex. Virtual time stops while another goroutine waits for that
-// mutex, so the delay would never end.
+// Sync syncs the file, after any injected disk delay or hang.
 func (f processFile) Sync() error {
 	p := f.disk.process
+	// Delay only log segments and snapshots. Members sync other files under a mutex, and sleeping under a mutex can freeze virtual
+	// time.
 	mayWait := strings.HasSuffix(f.name, ".wal") || path.Base(path.Dir(f.name)) == "snap"
 	if mayWait && !p.crashed.Load() {
 		time.Sleep(p.machine.state().syncDelay)

@@ -69,17 +69,16 @@ func (a *action) checkWhileFailed() {
 	a.checkTolerance(&overview)
 }
 
-// checkStatusOfWriter returns an error if a member that has just completed a write reports that the cluster has no majority. A
-// status without a leader is accepted, because the leader may be changing.
+// checkStatusOfWriter returns an error if a member that has just completed a write reports that the cluster has no majority.
 func checkStatusOfWriter(h kv.Health) error {
+	// A missing leader alone is no error, because the leader may be changing.
 	if !h.Serving() && h.Up <= h.Voters/2 {
 		return fmt.Errorf("can write, but reports %q", h.Summary)
 	}
 	return nil
 }
 
-// checkTolerance tests the cluster's claim that it can survive n more voter failures. It kills n voters, and checks that writes still
-// succeed. The member that this action has already broken is not one of the n.
+// checkTolerance kills as many voters as the cluster status says it can lose, and checks that writes still succeed.
 func (a *action) checkTolerance(o *kv.Overview) {
 	health := o.Health()
 	if health.Survives < 1 {
@@ -88,6 +87,7 @@ func (a *action) checkTolerance(o *kv.Overview) {
 	isVoter := func(m *machine) bool {
 		return slices.ContainsFunc(o.Members, func(listed kv.MemberOverview) bool { return listed.Name == m.name && !listed.Learner })
 	}
+	// Leave out the target of the fault, which is already broken.
 	voters := slices.DeleteFunc(a.others(), func(m *machine) bool { return !isVoter(m) })
 	a.rng.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
 	victims, survivors := voters[:health.Survives], voters[health.Survives:]

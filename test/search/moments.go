@@ -78,8 +78,8 @@ func (all *triggers) take(selected func(*trigger) bool) (taken []*trigger) {
 	return taken
 }
 
-// notify reports that the event e has occurred on m, and runs the test actions that wait for this occurrence. number says which
-// occurrence it is, for example 3 for the third. With 0, notify counts the occurrences itself.
+// notify runs the test actions that wait for an event on this machine. Pass number=3 if this is the third such event, or 0 to let
+// notify count the events.
 func (m *machine) notify(e event, number int) {
 	due := m.triggers.take(func(t *trigger) bool {
 		if t.event != e || cmp.Or(t.target, m) != m {

@@ -19,11 +19,11 @@ const clientHosts = 3
 
 func clientHost(number int) string { return fmt.Sprintf("app%d", number) }
 
-// endpoint returns a fake IP address with which a client reaches a machine. It encodes the number of that machine and the number of the
-// client's host. All clients share one dial function, which learns from the address who is connecting. A DNS name would cause a real
-// DNS query.
+// endpoint returns the fake address that a client host dials to reach a simulated machine. The address encodes both numbers, so that
+// the shared dial function knows who is connecting.
 func endpoint(host, machine int) string { return fmt.Sprintf(endpointFormat, host, machine) }
 
+// endpointFormat uses an IP address, because a host name would cause a real DNS query.
 const endpointFormat = "127.1.%d.%d:2379"
 
 func (c *cluster) dialServer(ctx context.Context, addr string) (net.Conn, error) {

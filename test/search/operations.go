@@ -166,12 +166,12 @@ func remove(a *action) {
 	})
 }
 
-// removeMember calls request to remove the member of p, and switches its machine off as soon as the request succeeds. If the
-// member has restarted in the meantime, the machine stays on, because the member may have rejoined with a new ID.
+// removeMember removes a member by calling the given function, and then switches its simulated machine off.
 func (c *cluster) removeMember(p *process, request func() error) error {
 	m := p.machine
 	m.update(func(s *machineState) { s.removing = true })
 	err := request()
+	// Leave the machine on if the member has restarted meanwhile, because it may have rejoined with a new ID.
 	if err == nil && m.state().process == p {
 		c.retire(m)
 	}

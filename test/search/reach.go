@@ -102,8 +102,8 @@ func checkReach(counts map[string]int) error {
 	return nil
 }
 
-// quarantineEnded is the text that a member logs when it serves requests again after a data mismatch. The test looks for this text
-// because clients may not notice the change: the next mismatch can follow too quickly.
+// quarantineEnded is the text that a member logs when it serves requests again after a data mismatch. The test watches the log because
+// the member may serve too briefly for a client to notice.
 const quarantineEnded = "the data mismatch has ended"
 
 // lostWrites is the text that a member logs when it has committed entries that the leader lacks.

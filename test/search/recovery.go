@@ -67,8 +67,8 @@ func isQuarantined(p *process) bool {
 	return errors.Is(err, kv.ErrQuarantined)
 }
 
-// checkShape returns an error unless the cluster is healthy. Each machine in use must run a listed member that accepts a write. There
-// must be enough voters, and no alarm. checkShape also promotes members that the operator has demoted.
+// checkShape returns the number of voters, or an error if the cluster is not fully healthy. As a side effect, it promotes members that
+// the operator has demoted.
 func (c *cluster) checkShape() (voters int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -92,8 +92,7 @@ func (c *cluster) checkShape() (voters int, err error) {
 		return 0, err
 	}
 	for _, m := range overview.Members {
-		// A successful write does not prove that a member has recovered. While the cluster status still shows the member as failed, the
-		// autopilot may replace it.
+		// The cluster status must also show the member as healthy. Until it does, the autopilot may still replace the member.
 		if running[m.ID] && m.Unacknowledged {
 			return 0, fmt.Errorf("the status says that %s does not work: %s", m.Name, m.Fault)
 		}
@@ -110,8 +109,8 @@ func (c *cluster) checkShape() (voters int, err error) {
 	return checkMembers(members, running, cmp.Or(last.Settings().Voters, c.initialSize))
 }
 
-// leaderZoneLimit is the time within which the leadership must move to the configured zone. A voter that has failed repeatedly must
-// wait before it leads again. The limit covers the longest such wait, plus the transfer.
+// leaderZoneLimit is how long the leadership may take to move to the configured zone. It must exceed the longest time for which a
+// failed voter is barred from leading.
 const leaderZoneLimit = 11 * time.Minute
 
 // checkLeaderZone returns an error if the leader is outside the preferred zone (c.leaderZone), although a voter runs in that zone.
@@ -133,15 +132,14 @@ func checkRolesInLeaderZone(roles []kv.Role) error {
 	return nil
 }
 
-// checkMembers returns the number of voters. It returns an error if a voter is not running, if a running member is not listed,
-// or if there are too few voters. It accepts listed learners that are not running, because by default they are removed only
-// after days.
+// checkMembers checks that the member list matches the running members and has enough voters. It returns the number of voters.
 func checkMembers(members []kv.Member, running map[kv.MemberID]bool, target int) (voters int, err error) {
 	listed := 0
 	for _, m := range members {
 		if running[m.ID] {
 			listed++
 		}
+		// A stopped learner may still be listed, because by default it is removed only after days.
 		if m.Learner {
 			continue
 		}
@@ -161,8 +159,8 @@ func checkMembers(members []kv.Member, running map[kv.MemberID]bool, target int)
 }
 
 const (
-	// maxIdleTraffic limits the bytes per second from one member to another while no client runs. It leaves room for the probe messages
-	// with which members test their connections. For one minute after any large message, these probes use 18 KB per second.
+	// maxIdleTraffic limits the bytes per second from one member to another in an idle cluster. It leaves room for connection probes,
+	// which use 18 KB/s for a minute after a large message.
 	maxIdleTraffic = 32 << 10
 	// maxDiskUse is the maximum size of a data directory in bytes. It is the fixed overhead from docs/reference/limits.md. The test
 	// stores so little data that it needs no extra space.

@@ -171,8 +171,8 @@ func (c *cluster) surviveDisaster(r rebuild) (*workload, error) {
 	return newWorkload(c, first), nil
 }
 
-// form starts a new cluster while it injects the given faults, and returns the number of voters. If the members formed two
-// separate clusters, form fails, because no member list then contains all members.
+// form starts a new cluster while it injects the given faults, and returns the number of voters. It fails unless all members end up in
+// the same cluster.
 func (c *cluster) form(faults round) (voters int, err error) {
 	for range c.founders {
 		c.addMachine()
@@ -228,13 +228,12 @@ func tick(ticks *atomic.Int64) (stop func()) {
 
 // startWatchdog calls frozen() if the given counter does not change within the time limit. It needs real time, so call it outside
 // testing/synctest.
-//
-// The watchdog measures time by counting short sleeps. A period in which this process gets no CPU therefore adds almost nothing.
 func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (stop func()) {
 	const step = 50 * time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		last := ticks.Load()
+		// Count short sleeps instead of reading the clock, so that a period without CPU time causes no false alarm.
 		for still := step; sleep(ctx, step); still += step {
 			if now := ticks.Load(); now != last {
 				last = now

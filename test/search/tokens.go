@@ -97,15 +97,15 @@ func (c *client) endToken(ctx context.Context, token kv.NewAccessToken) error {
 	return err
 }
 
-// outlivesToken reports whether a watch kept working after its access token became invalid. There are two such cases. (1) The channel
-// delivers true, which means that the watch received a forbidden value. (2) The watch is still open after 90 s, although the cluster
-// rejects a read with the same token.
+// outlivesToken reports whether a watch kept working after its access token became invalid.
 func outlivesToken(watched <-chan bool, owner kv.KV, key string) bool {
 	select {
 	case result := <-watched:
+		// The result is true if the watch has received a value that it must not see.
 		return result
 	case <-time.After(90 * time.Second):
 	}
+	// The watch is still open. That is a bug if the cluster already rejects reads with the same token.
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	_, err := kv.Get(ctx, owner, key, kv.Strong)

@@ -74,13 +74,13 @@ func (c connection) name() string {
 
 func (c connection) isTrusted() bool { return c.process == nil || c.process.isTrusted() }
 
-// withTimeout returns a context with a timeout. For a client that calls a member directly, the context also ends when the
-// member's process ends, because such a client simulates code in the same process.
+// withTimeout returns a context with a timeout for a call on this connection.
 func (c connection) withTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	if c.process == nil {
 		return ctx, cancel
 	}
+	// This client simulates code inside the member's process, so its calls end when the process ends.
 	forget := context.AfterFunc(c.process.ctx, cancel)
 	return ctx, func() {
 		forget()
@@ -88,11 +88,11 @@ func (c connection) withTimeout(ctx context.Context, limit time.Duration) (conte
 	}
 }
 
-// Txn executes a transaction. If the error guarantees that its writes had no effect, Txn records them for a later check. It
-// replaces the error of a crashed member by kv.ErrUnavailable, because a real client would never receive that error.
+// Txn executes a transaction. It records rejected transactions, so that the test can later check that they had no effect.
 func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	result, err := c.Store.Txn(ctx, t)
 	if err != nil && c.process != nil && c.process.crashed.Load() {
+		// A real client would never receive the error of a crashed member.
 		err = kv.ErrUnavailable
 	}
 	if !c.isTrusted() {
@@ -286,14 +286,14 @@ func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 	return err
 }
 
-// updateOrCreate tests that a rejected request is never executed later. It updates a missing key, which fails, and then creates the
-// key. A delayed duplicate of the update would now succeed, and the checks would detect it.
+// updateOrCreate tests that a rejected update of a missing key is never executed later.
 func (c *client) updateOrCreate(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	key := c.newKey()
 	_, err := conn.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: key, Value: []byte(c.newValue()), IgnoreLease: true}}})
 	if errors.Is(err, kv.ErrKeyNotFound) {
+		// Create the key, so that a delayed duplicate of the rejected update would succeed and be detected.
 		_, err = kv.Put(ctx, conn, key, "created", kv.WithTTL(30*time.Second))
 	}
 	return err
@@ -335,10 +335,11 @@ func (c *client) readPair(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// checkPair checks a read of the keys pair/a and pair/b, which are always written together and so must have the same revision.
-// The read must not be older than previous, the revision of the last read from the same member process.
+// checkPair checks a read of the keys pair/a and pair/b. The second argument is the revision of the previous read from the same member
+// process.
 func checkPair(result kv.RangeResult, previous kv.Revision) error {
 	pair := result.KVs
+	// The two keys are always written together, so they must have the same revision.
 	complete := len(pair) == 0 || len(pair) == 2 && pair[0].ModRevision == pair[1].ModRevision
 	if !complete {
 		return fmt.Errorf("has returned a part of a transaction: %v", pair)

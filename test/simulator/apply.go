@@ -28,8 +28,8 @@ type snapshotStore struct{ *snapshot.Store }
 
 func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
 
-// startLog wraps a member's log during startup, and records each write in the simulator's model of that log. Such writes occur when
-// replica.RestoreState installs a received snapshot.
+// startLog wraps a member's log during startup, to keep expectedLog up to date. A starting member writes to its log if it installs a
+// received snapshot.
 type startLog struct {
 	*wal.Log
 	expected *expectedLog

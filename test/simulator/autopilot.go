@@ -51,16 +51,15 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone = shape.voters, shape.leaderZone
 	}
-	// A former leader normally must wait before it can lead again. This delay grows each time it loses the leadership, and could exceed
-	// the timeout of checkShape. So disable the delay, except in simulations of permanent failures (Options.Lasting).
+	// Let former leaders lead again at once. Their usual waiting time grows with each lost leadership, and could make checkShape time
+	// out.
 	if !s.options.Lasting {
 		for i := range v.Members {
 			v.Members[i].Standing.Pause = 0
 		}
 		return v, true
 	}
-	// Ask each member that could become the next leader whether it has recently failed as a leader. Membership.askSuccessors does the
-	// same in a real member.
+	// Rule out successors that have recently failed as a leader. A real member does this in Membership.askSuccessors.
 	for _, m := range v.Successors() {
 		asked := s.memberByID(uint64(m.ID))
 		m.CannotLead = m.CannotLead || asked.state.FailedAsLeader(asked.clock())

@@ -28,12 +28,11 @@ func (m *member) recordContact(id uint64) {
 // maxPromotionLag is the maximum number of entries that a learner may lack when it is promoted.
 const maxPromotionLag = 16
 
-// checkAction checks a membership change of the autopilot. The change must not promote a learner that lags behind or has stopped
-// permanently. It may remove a member only if that member has announced its stop, or has been failing for long enough to count as
-// dead. It must not reduce the number of failures that the cluster survives, unless the operator has lowered the number of voters.
+// checkAction checks that a membership change of the autopilot is safe.
 func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	conf := p.member.expectedLog.conf
 	newVoters := slices.Clone(conf.GetVoters())
+	// A promoted learner must not lag behind or be known to be dead.
 	for _, id := range a.Promote {
 		m := s.memberByID(uint64(id))
 		newVoters = append(newVoters, m.id)
@@ -44,6 +43,7 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 			violate("%s promotes %s, which has stopped permanently and sent its last message %v ago", p.member, m, time.Duration(s.loop.now-p.member.contacts.received[m.id]))
 		}
 	}
+	// A removed member must have announced its stop, or have been failing for long enough to count as dead.
 	for _, id := range a.Remove {
 		m := s.memberByID(uint64(id))
 		newVoters = slices.DeleteFunc(newVoters, func(v uint64) bool { return v == m.id })
@@ -76,8 +76,8 @@ func (m *member) knowsLossOf(other *member) bool {
 	return other.retired && time.Duration(m.sim.loop.now-m.contacts.received[other.id]) > 2*m.sim.settings.election
 }
 
-// failureTolerance returns how many more voters can fail before the cluster loses its quorum. A
-// failed voter counts as available until the member m has had enough time to detect the failure.
+// failureTolerance returns how many more voters can fail before the cluster loses its quorum. It ignores failures that this member has
+// had no time to detect.
 func (m *member) failureTolerance(voters []uint64) int {
 	available := 0
 	for _, id := range voters {

@@ -61,9 +61,7 @@ func (m *member) checkWrite(b *replica.Batch) {
 	logs.write(b)
 }
 
-// checkStartCommit reports a violation if a member starts with two or more configuration changes after its commit index. Its
-// configuration could then be two changes old. Majorities of the old and the current voters need not overlap, so the old voters could
-// elect a second leader.
+// checkStartCommit checks that a starting member has at most one configuration change after its commit index.
 func (m *member) checkStartCommit(commit uint64) {
 	var changes []uint64
 	log := &m.expectedLog.written
@@ -73,6 +71,7 @@ func (m *member) checkStartCommit(commit uint64) {
 			changes = append(changes, index)
 		}
 	}
+	// After two configuration changes, the old and the new majority may not overlap, so each could elect a leader.
 	if len(changes) > 1 {
 		violate("%s starts with the commit index %d, which the configuration changes %v follow", m, commit, changes)
 	}
@@ -127,8 +126,8 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// The Raft configuration may have changed after this entry was committed, within the same replica.Output. So also accept a
-		// majority of the configuration from before this Output.
+		// Also accept a majority of the previous Raft configuration. One replica.Output can both commit this entry and change the
+		// configuration.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}

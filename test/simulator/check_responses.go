@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkResult checks the response to the command c. The response must equal a result that the reference model has computed for c. It
-// must also not be stale. notBefore holds the newest revision and cluster time that any client had seen before the request.
+// checkResult checks that the response to a command matches the reference model and is not stale. notBefore is the newest state that
+// any client had seen before the request.
 func (s *simulation) checkResult(c *command, notBefore stateVersion, res any, err error) {
 	var got any = res
 	if err != nil {
@@ -61,9 +61,8 @@ type response struct {
 	err    error
 }
 
-// checkRead checks that a read returned the same keys as the reference model has at the revision of the response. notBefore is
-// the newest revision and cluster time that any client had received before the read started. The response must not be older,
-// unless the read has the consistency level kv.Eventual.
+// checkRead checks that the response to a read matches the reference model. notBefore is the newest state that any client had seen
+// before the read; only kv.Eventual reads may return an older one.
 func (s *simulation) checkRead(m *member, request *kv.Range, notBefore stateVersion, got response) {
 	if err := got.err; err != nil {
 		switch {

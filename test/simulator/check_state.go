@@ -73,8 +73,7 @@ func (s *simulation) checkFinalState() {
 	s.workload.checkedOps = s.clientHistory.check(2 * time.Second)
 }
 
-// waitForApply extends the simulation, so that members that started late can apply all entries. It allows 3*applyTime per entry, which
-// leaves a margin: without batching, an entry takes 2*applyTime on average.
+// waitForApply extends the simulation, so that members that started late can apply all entries.
 func (s *simulation) waitForApply() {
 	last, behind := s.raft.lastCommitted(), uint64(0)
 	for _, m := range s.members {
@@ -87,6 +86,7 @@ func (s *simulation) waitForApply() {
 		behind = max(behind, last-m.process.applyLoop.applied)
 	}
 	if behind > 0 {
+		// Without batching, an entry takes 2*applyTime on average. The factor 3 leaves a margin.
 		s.loop.run(s.loop.now + int64(400+3*behind)*int64(s.settings.applyTime))
 	}
 }

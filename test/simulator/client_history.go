@@ -102,9 +102,7 @@ var registerModel = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%+v -> %+v", input, output) },
 }
 
-// check reports a violation if the history of a key is not linearizable. The argument budget limits
-// the time for checking one key. If this time is exceeded, the history of the key is accepted.
-// Other checks still verify the revisions in the responses for this key.
+// check reports a violation if the history of a key is not linearizable. The argument is the time limit per key.
 func (h *clientHistory) check(budget time.Duration) (checked int) {
 	keys := make([]string, 0, len(h.byKey))
 	for k := range h.byKey {
@@ -119,6 +117,7 @@ func (h *clientHistory) check(budget time.Duration) (checked int) {
 			}
 		}
 		checked += len(ops)
+		// A timeout counts as a pass. Other checks still verify the revisions in the responses for this key.
 		if porcupine.CheckOperationsTimeout(registerModel, ops, budget) == porcupine.Illegal {
 			violate("history of key %q is not linearizable (%d operations)", k, len(ops))
 		}

@@ -65,8 +65,7 @@ func (c *client) newTxn(a action) (*kv.Txn, []registerInput) {
 	return t, as
 }
 
-// addKeys adds operations to the transaction t: puts and deletes of random keys, and then a range read. The parameter named
-// "first" is a key that these puts and deletes must not change.
+// addKeys adds random puts and deletes and a range read to a transaction. They do not change the given key.
 func (c *client) addKeys(t *kv.Txn, first string) (as []registerInput) {
 	seen := map[string]bool{first: true}
 	for range 1 + c.sim.clientRand.IntN(4) {

@@ -41,9 +41,8 @@ func (s *simulation) faultConfChange() {
 	}
 }
 
-// canRequest reports whether the simulator may request a membership change: the members with intact data must be a majority during and
-// after the change. The simulator must check this itself, because the leader does not know of damaged data until the affected member
-// has restarted and found the damage.
+// canRequest reports whether the members with intact data remain a majority during and after a membership change. The leader cannot
+// check this, because injected disk damage stays unnoticed until a restart.
 func (s *simulation) canRequest(changes ...*raftpb.ConfChangeSingle) bool {
 	return s.canFinish(changes, (*member).isIntact)
 }

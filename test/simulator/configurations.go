@@ -12,13 +12,13 @@ type appliedConf struct {
 	state *raftpb.ConfState
 }
 
-// checkComplete is called when a member reports that the membership changes up to index are complete. It checks that a majority of the
-// new voters has stored each change as committed. Otherwise they could restart with the old configuration, whose voters may already be
-// shut down.
+// checkComplete verifies a member's claim that the membership changes up to index are complete.
 func (m *member) checkComplete(index uint64) {
 	s := m.sim
 	for len(s.activeConfs) > 1 && s.activeConfs[1].index <= index {
 		s.activeConfs = s.activeConfs[1:]
+		// A majority of the new voters must have the commit on disk. Otherwise a restart could bring back the old configuration, whose
+		// voters may be gone.
 		if !slices.ContainsFunc(s.activeConfs, s.isStored) {
 			violate("%s reports that the configuration change %d is complete, but no majority of the new voters has stored its commit index",
 				m, s.activeConfs[0].index)
@@ -26,8 +26,8 @@ func (m *member) checkComplete(index uint64) {
 	}
 }
 
-// isStored reports whether a majority of the voters in conf would restart with conf or a later configuration. This requires that their
-// disks show conf as committed. The result is always false for a joint configuration.
+// isStored reports whether a majority of the configuration's voters has recorded on disk that it is committed. It returns false for a
+// joint configuration.
 func (s *simulation) isStored(conf appliedConf) bool {
 	return len(conf.state.GetVotersOutgoing()) == 0 && s.isMajority(conf.state.GetVoters(), func(m *member) bool {
 		return max(m.expectedLog.writtenState.Commit, m.expectedLog.startSnapshot) >= conf.index
@@ -49,14 +49,13 @@ func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool
 // isIntact reports whether no fault has damaged or deleted the data of the member.
 func (m *member) isIntact() bool { return !m.retired && !m.disk.damaged }
 
-// canLose reports whether the simulator may destroy the given member's data. A majority of the voters must keep their data, in every
-// Raft configuration that may still be in use. A configuration is out of use once a member reports a later membership change as
-// complete.
+// canLose reports whether the cluster would survive the loss of the given member's data.
 func (s *simulation) canLose(lost *member) bool {
 	if !lost.isIntact() {
 		return false
 	}
 	survives := func(m *member) bool { return m != lost && m.isIntact() }
+	// A majority must keep its data in every Raft configuration that may still be in use.
 	for _, conf := range s.activeConfs {
 		if !s.isMajority(conf.state.GetVoters(), survives) || !s.isMajority(conf.state.GetVotersOutgoing(), survives) {
 			return false

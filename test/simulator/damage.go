@@ -53,10 +53,8 @@ func (s *simulation) stopForDamage() *member {
 	return m
 }
 
-// oldCopy describes a simulated fault: a follower's disk was replaced by an older copy.
-//
-// The follower does not know that it has lost entries, so its vote would be unsafe. The simulator therefore delivers only the
-// heartbeats of oldCopy.leader to it. If the follower does not detect the loss from them, the simulator erases its disk.
+// oldCopy marks a follower whose disk was replaced by an older copy. Its vote would be unsafe, so the simulator lets it receive only
+// the heartbeats of this leader.
 type oldCopy struct {
 	leader *member
 	term   uint64
@@ -64,8 +62,8 @@ type oldCopy struct {
 
 func (c *oldCopy) leads() bool { return c.leader.isLeader() && c.leader.state.Term == c.term }
 
-// faultOldCopy copies the log and the snapshots of a follower. Later in the same term, it replaces the follower's files by this
-// outdated copy. After the follower has detected that it lost entries, it must never run with its old member ID again.
+// faultOldCopy replaces a follower's log and snapshots with an older copy from the same term. Once the follower notices the lost
+// entries, it must never use its member ID again.
 func (s *simulation) faultOldCopy() {
 	leader, m, confIndex := s.leader(), s.faultTarget(), s.confIndex
 	if leader == nil || leader == m || !m.running() {
@@ -89,6 +87,7 @@ func (s *simulation) faultOldCopy() {
 		m.oldCopy = old
 		m.start()
 		s.loop.after(2*s.settings.election, func() {
+			// Erase the follower's disk if it has not noticed its lost entries by now.
 			if !m.retired {
 				m.loseData()
 				m.rejoin()

@@ -162,8 +162,7 @@ func (d *disk) flipBit(dir string, r random) (where string, ok bool) {
 		return "", false
 	}
 	if dir == "wal" {
-		// The loop above also skips bytes at the end of the last record if they are 0 by chance.
-		// Round up to whole sectors, so that the result does not depend on these bytes.
+		// The last log record may itself end in zeros by chance. Round up to whole sectors, so that this does not change the length.
 		used = min(len(data), (used+vfs.SectorSize-1)/vfs.SectorSize*vfs.SectorSize)
 	}
 	off := int64(r.IntN(used))

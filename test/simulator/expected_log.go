@@ -9,8 +9,10 @@ import (
 
 // expectedLog describes the content that the log of a member must have.
 type expectedLog struct {
-	// These fields record the term of each log entry at three stages of its write. An entry is "issued" when Raft requests the write,
-	// "written" when it is on disk, and "acknowledged" when Raft has been told so.
+	// These fields hold the terms of the log entries at three stages:
+	//   - issued: Raft has requested the write.
+	//   - written: the entry is on disk.
+	//   - acknowledged: Raft has been told that it is on disk.
 	issued, written, acknowledged logTerms
 	// writtenState is the last Raft hard state that was written to the disk. acknowledgedState is the last one whose write was
 	// confirmed to replica.Core.
@@ -86,8 +88,8 @@ func (l *expectedLog) firstLost(recovered *logTerms) uint64 {
 		switch {
 		case ok && got == want:
 		case ok && got > want, ok == wrote && got == issued:
-			// The entry at index i was not lost, but legally overwritten by a newer leader. The overwrite has reached the disk,
-			// although it was not acknowledged yet. The resulting log may end before i, or have a lower term at i.
+			// This is no data loss: a newer leader has overwritten the end of the log. The new entries reached the disk, but were not
+			// acknowledged yet.
 			return 0
 		default:
 			return i

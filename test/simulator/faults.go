@@ -228,15 +228,14 @@ func (s *simulation) faultStall() {
 	s.logf("%s: disk stalls until %v", m, time.Duration(m.disk.stalledUntil))
 }
 
-// faultSlowDisk makes the leader's disk slow, and checks that the leader then transfers its
-// leadership. The disk stays slow for a long time, for two reasons. The leader needs several writes
-// to detect a slow disk. Also, a new leader does not transfer its leadership for ten election
-// timeouts.
+// faultSlowDisk makes the leader's disk slow, and checks that the leader then transfers its leadership.
 func (s *simulation) faultSlowDisk() {
 	m := s.leader()
 	if m == nil || slices.ContainsFunc(s.members, func(m *member) bool { return m.disk.slowUntil > s.loop.now }) {
 		return
 	}
+	// The fault must last long. Detecting a slow disk takes several writes, and a new leader waits ten election timeouts before any
+	// transfer.
 	m.disk.slowUntil = s.loop.now + 40*int64(s.settings.election)
 	s.logf("%s: disk is slow until %v", m, time.Duration(m.disk.slowUntil))
 	s.loop.after(35*s.settings.election, func() {

@@ -45,9 +45,12 @@ type FormationResult struct {
 	Err      error
 	At       time.Duration
 	Settings string
-	// Clusters counts the clusters that were formed. Bootstrapped counts their initial members, and Joined the members that came later.
-	// Duplicates counts the detected pairs of separate clusters. Blocked counts the servers that accepted a cluster proposal whose
-	// proposer then lost its disk.
+	// These fields count the outcomes of the run:
+	//   - Clusters: the clusters that were formed.
+	//   - Bootstrapped: their initial members.
+	//   - Joined: the members that came later.
+	//   - Duplicates: the detected pairs of separate clusters.
+	//   - Blocked: the servers that agreed to form a cluster with a server that then lost its disk.
 	Clusters, Bootstrapped, Joined, Duplicates, Blocked int
 	// Duration is the virtual time from the end of the faults until all simulated servers are
 	// cluster members.

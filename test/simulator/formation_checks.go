@@ -10,8 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 )
 
-// addMember adds the server p to the cluster as a voter, and removes any other voter with the same name. Such a voter exists if the
-// cluster has reserved a place for p. It also exists if p has lost its disk and now has a new ID.
+// addMember adds a server to the cluster as a voter.
 func (c *formedCluster) addMember(p *formationProcess) {
 	place := slices.ContainsFunc(c.proposal.Members, func(m bootstrap.Member) bool { return m.Placeholder && m.ID == p.record.ID })
 	if place && c.usedPlaceholders[p.record.ID] {
@@ -20,6 +19,7 @@ func (c *formedCluster) addMember(p *formationProcess) {
 	if place {
 		c.usedPlaceholders[p.record.ID] = true
 	}
+	// Remove any other voter with this server's name. It is either a placeholder, or the server's old ID from before a disk loss.
 	maps.DeleteFunc(c.voters, func(id uint64, name string) bool { return name == p.name && id != p.record.ID })
 	c.voters[p.record.ID] = p.name
 }
@@ -53,16 +53,17 @@ func (s *formation) checkRecord(p *formationProcess) {
 	s.checkSingleCluster()
 }
 
-// checkPromise checks two rules of cluster formation. The server p must never leave a cluster that it has joined. And p must not
-// withdraw from a proposed cluster once a server other than the proposer has joined it.
+// checkPromise checks that a server keeps its promise to be part of a new cluster.
 func (s *formation) checkPromise(p *formationProcess) {
 	old := p.previousRecord.Proposal
 	if old == nil || p.record.Proposal != nil && p.record.Proposal.Cluster == old.Cluster {
 		return
 	}
+	// A server must never leave a cluster that it has joined.
 	if p.previousRecord.Phase == bootstrap.Formed && p.previousRecord.ID == p.record.ID {
 		violate("%v leaves cluster %x", p, old.Cluster)
 	}
+	// It is too late to withdraw once another server has joined the cluster. The server that proposed the cluster does not count.
 	for _, q := range s.processes {
 		if q != p && s.settings.expect > 0 && belongsTo(&q.record, old.Cluster) && q.record.ID != old.Proposer {
 			violate("%v drops its promise to cluster %x, but %v is a member", p, old.Cluster, q)
@@ -81,11 +82,10 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		// Check that the server q has promised to join the new cluster c.
-		//
-		// One exception applies if the peer list is static and some server has lost its disk. q may then have formed another cluster,
-		// after concluding that c can never get a majority.
+		// With a static peer list, a disk loss can convince a server that this cluster will never get a majority. The server is then
+		// allowed to form another cluster.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
+		// Each initial member must have promised to join the new cluster, unless it has formed another one after a disk loss.
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))
 		}
@@ -95,8 +95,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// Skip the check that no server is an initial member of both c and d. The proposer of d has lost its disk, so the other
-			// servers may never have learned that d was formed. They are then allowed to join c.
+			// The server that proposed this earlier cluster has lost its disk. The other members may never have learned that it was
+			// formed, so they are allowed to join a new one.
 			continue
 		}
 		for _, m := range x.Members {

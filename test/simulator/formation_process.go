@@ -18,10 +18,10 @@ type formationProcess struct {
 	// settings contains the settings of the last start.
 	settings bootstrap.Settings
 
-	// These fields hold the process's durable state in the bootstrap protocol: the version on disk, the previous version, and the one
-	// being written. The previous version is kept so that an injected bug can restore it.
+	// The field record is the bootstrap state on disk. previousRecord is the version before it, which an injected bug can restore.
 	record, previousRecord bootstrap.Record
-	saving                 *bootstrap.Record
+	// The field saving is the bootstrap state that is being written to disk.
+	saving *bootstrap.Record
 
 	started    bool
 	generation int // incremented when a process ends
@@ -35,8 +35,9 @@ type processMemory struct {
 	writing   bool     // a record is being written
 	queue     []func() // events that wait for the end of the write
 	targets   []*queryTarget
-	// finished is true when the bootstrap has ended. The field member then holds the outcome: true if the process is a cluster member,
-	// false if it must still join an existing cluster.
+	// These flags describe the outcome of the bootstrap:
+	//   - finished: the bootstrap has ended.
+	//   - member: it has made the process a member, so the process need not join a cluster.
 	finished, member bool
 	joinError        error
 }

@@ -17,9 +17,9 @@ type formationSettings struct {
 	expect     int
 	timeouts   bootstrap.Timeouts
 	startTimes []time.Duration
-	// The field misconfigured is true if the simulated servers have contradictory settings. The
-	// field single is true if a server may form a one-member cluster after it has searched for
-	// other servers.
+	// These flags select special scenarios:
+	//   - misconfigured: the servers have contradictory settings.
+	//   - single: a server that finds no other server may form a one-member cluster.
 	misconfigured, single bool
 	// usePlaceholders is true if a new cluster reserves member IDs for servers that have not
 	// started yet. Otherwise, these servers join with new IDs.
@@ -27,8 +27,8 @@ type formationSettings struct {
 	changeAddrs     bool
 	formationIO
 	formationFaults
-	// These are the allowed and the actual time for forming the cluster. Both run from the end of the faults until all servers are
-	// members, in virtual time. The allowed time is several times the sum of all timeouts.
+	// maxDuration is how long the servers may take to form the cluster, and duration is how long they took. Both count virtual time
+	// from the end of the faults.
 	maxDuration, duration time.Duration
 }
 
@@ -96,6 +96,7 @@ func FormationKinds() []string { return slices.Sorted(maps.Keys(formationKinds))
 
 func drawFormationSettings(kind string, seed uint64, r random) formationSettings {
 	set := formationSettings{
+		// This is several times the sum of all timeouts.
 		maxDuration: 3 * time.Minute,
 		formationIO: formationIO{
 			queryInterval: pick(r, 100*time.Millisecond, 300*time.Millisecond), discoveryTime: r.logUniform(100*time.Millisecond, 3*time.Second),

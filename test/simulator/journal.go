@@ -22,10 +22,10 @@ type journalState struct {
 	random  random
 }
 
-// enableHistory turns on the change history in 80% of the normal simulation runs. Runs with an injected bug have no history, except for
-// the bug skipJournalSync. The cluster's feature level must support the history.
+// enableHistory decides at random whether the simulated cluster records a history of its changes.
 func (s *simulation) enableHistory(initial *machine.Machine) {
 	s.journal.random = newRandom(s.options.Seed, "history")
+	// Of the injected bugs, only skipJournalSync needs the history.
 	wanted := s.options.Bug == nil && s.journal.random.chance(0.8) || s.bug().replica.skipJournalSync
 	if wanted && s.settings.level >= machine.HistoryLevel {
 		initial.EnableHistory()
@@ -33,20 +33,19 @@ func (s *simulation) enableHistory(initial *machine.Machine) {
 	}
 }
 
-// addAuthor appends an author to the encoded command c, so that the history can record who made the change. It does nothing for expiry
-// commands, or if history is disabled.
+// addAuthor adds to a command who has sent it, so that the change history can record this.
 func (s *simulation) addAuthor(c *command) {
 	if s.journal.encoder != nil && c.expire == nil {
 		c.encoded = s.journal.encoder.AppendAuthor(c.encoded, &kv.Author{Interface: kv.InterfaceGRPC, Reverts: kv.Revision(len(c.encoded) % 3)})
 	}
 }
 
-// wallClock returns the simulated wall-clock time of a member, in milliseconds. Each member's clock is 40 s ahead of the previous
-// member's. A simulation thus covers clock differences both below and above one minute.
+// wallClock returns the simulated wall-clock time of a member, in milliseconds.
 func (m *member) wallClock() int64 {
 	if m.sim.journal.encoder == nil {
 		return 0
 	}
+	// Offset the members' clocks by 0 s, 40 s, 80 s and so on, to test clock differences both below and above one minute.
 	return 1_700_000_000_000 + m.sim.loop.now/int64(time.Millisecond) + int64(m.number)*40_000
 }
 

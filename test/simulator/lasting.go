@@ -56,8 +56,8 @@ func (s *simulation) voters() (voters []*member) {
 	return voters
 }
 
-// requireWrites sends a write that is larger than a jumbo frame to each of the members. It reports a violation unless at least count
-// of them acknowledge their write within the given number of election timeouts.
+// requireWrites sends a write to each given member, and reports a violation if too few succeed in time. The time limit is in election
+// timeouts.
 func (s *simulation) requireWrites(problem string, members []*member, count, timeouts int) {
 	pending, done := map[*member]bool{}, map[*member]bool{}
 	s.require(timeouts, fmt.Sprintf("%s: no write through %d of %v", problem, count, members), func() bool {
@@ -66,6 +66,7 @@ func (s *simulation) requireWrites(problem string, members []*member, count, tim
 				continue
 			}
 			pending[m] = true
+			// The value is larger than a jumbo frame.
 			put := kv.Op{Kind: kv.OpPut, Key: []byte("large1"), Value: fmt.Appendf(make([]byte, 9100), "%v %d", m, s.loop.now)}
 			m.propose(s.registerCommand(&command{txn: &kv.Txn{Success: []kv.Op{put}}}), func(_ any, err error) {
 				pending[m] = err == nil
@@ -90,8 +91,7 @@ func (s *simulation) checkMajorityServes() {
 	before := s.stats
 	for range 5 {
 		s.wait(5)
-		// Check only the members that are still voters. The autopilot may have demoted a voter in favor of a member in another zone,
-		// and the progress guarantee does not cover learners.
+		// Skip members that the autopilot has demoted in the meantime. Only voters are guaranteed to make progress.
 		majority = slices.DeleteFunc(majority, func(m *member) bool { return !slices.Contains(s.conf.GetVoters(), m.id) })
 		s.requireWrites("progress", majority, len(majority), progressLimit)
 	}

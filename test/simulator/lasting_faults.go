@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// failMinority selects a random majority of the voters, and injects permanent failures into some voters outside this majority. The
-// second result lists the voters whose failure is so severe that they cannot work under any leader.
+// failMinority injects permanent failures into a random minority of the voters. It returns a majority of unharmed voters, and the
+// failed voters that cannot work under any leader.
 func (s *simulation) failMinority() (majority, broken []*member) {
 	voters := s.voters()
 	outside := (len(voters) - 1) / 2

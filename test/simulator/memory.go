@@ -50,8 +50,8 @@ func (s *simulation) faultMemory() {
 	}
 }
 
-// shrinkWhileNeeded tests a majority that depends on voters that are out of memory and have stopped applying entries. To get there, it
-// kills followers that still work. After a random delay, it shrinks the simulated data, which ends the memory shortage.
+// shrinkWhileNeeded kills working followers, so that the quorum depends on voters that are out of memory. After a random delay, it ends
+// the memory shortage by shrinking the simulated data.
 func (s *simulation) shrinkWhileNeeded() {
 	kills := s.settings.members / 2
 	for _, m := range s.members {

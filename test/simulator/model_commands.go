@@ -102,9 +102,8 @@ func (m *model) compact(rev kv.Revision) error {
 	return nil
 }
 
-// expire removes the leases and keys that the leader has selected for expiry, if the cluster time
-// has reached their deadline. It keeps a lease that was renewed, or a key that was changed, after
-// the leader had selected it.
+// expire removes the leases and keys that the leader has selected for expiry. It skips those that are not due, or were renewed or
+// changed in the meantime.
 func (m *model) expire(s *simulation, e *expiry) {
 	for _, x := range e.leases {
 		l := m.leases[x.ID]

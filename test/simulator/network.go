@@ -62,8 +62,7 @@ type network struct {
 	deliver      func(r route, payload []byte)
 	disconnected func(at, peer int)
 
-	// Until the time faultsUntil, the network drops, duplicates and delays messages. No message is
-	// delayed beyond this time, because all later messages of its channel would wait for it.
+	// faultsUntil is the time at which the network stops dropping, duplicating and delaying messages.
 	faultsUntil int64
 	stats       struct{ sent, lost, resets uint64 }
 }
@@ -104,6 +103,7 @@ func (n *network) transmit(r route, payload []byte) {
 	}
 	delay := n.settings.minLatency + n.random.exponential(n.settings.latency)
 	if n.hasFaults() && n.random.chance(n.settings.slowRate) {
+		// End the extra delay when the faults end, because all later messages of the channel wait for this one.
 		delay = max(delay, min(100*delay, time.Duration(n.faultsUntil-n.loop.now)))
 	}
 	if n.settings.bandwidth > 0 {

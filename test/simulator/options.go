@@ -47,8 +47,9 @@ type Result struct {
 	Committed, Acknowledged, Starts, Elections, CheckedOps int
 	// FirstLevel and LastLevel are the feature levels of the cluster at the start and at the end.
 	FirstLevel, LastLevel uint32
-	// These fields count the snapshots that members have installed while they were paused for lack of memory. PausedResets counts those
-	// that replaced the member's Raft log. PausedSkips counts those whose index the log already contained.
+	// These fields count the snapshots that members installed while they were out of memory:
+	//   - PausedResets: the snapshot replaced the member's Raft log.
+	//   - PausedSkips: the log already contained the snapshot's index.
 	PausedResets, PausedSkips int
 	// Stats contains more counters, as text.
 	Stats string

@@ -32,13 +32,14 @@ type localProposal struct {
 	done  callback
 }
 
-// propose proposes cmd on the member m. If the member answers "not executed", propose checks that this is true. For example, if two of
-// three attempts get this answer, cmd must have been applied at most once.
+// propose proposes a command on this member, and passes the result to the callback.
 func (m *member) propose(cmd *command, answer callback) {
 	generation := m.generation
 	cmd.proposed++
 	done := func(res any, err error) {
 		if isNotExecuted(err) {
+			// The member claims that this attempt had no effect. The command may thus be applied at most once for each of the other
+			// attempts.
 			cmd.proposed--
 			if cmd.applied > cmd.proposed {
 				violate("%s reported that a command was not executed (%v), but it was applied: %s", m, err, describeCommand(cmd))
@@ -73,11 +74,11 @@ func (p *process) proposeLocal(term uint64, cmd *command) {
 	p.scheduleOutput()
 }
 
-// leadership returns the term and the cluster time if this member has been the leader for at least
-// one election timeout. The caller uses them to expire leases and keys, which a leader must not do
-// earlier.
+// leadership returns the term and the time with which the leader expires leases and keys. ok is false if this member must not expire
+// anything now.
 func (p *process) leadership() (term kv.Term, now kv.Time, ok bool) {
 	s := &p.member.state
+	// A new leader must wait one election timeout before it expires leases and keys.
 	if s.LeaderSince == 0 || s.DiskStalled || p.member.clock()-s.LeaderSince < int64(p.member.sim.settings.election) {
 		return 0, 0, false
 	}

@@ -89,10 +89,10 @@ func (h *raftHistory) recordEntry(member uint64, s entryID, c entryContent) {
 
 func (h *raftHistory) lastCommitted() uint64 { return uint64(len(h.committed) - 1) }
 
-// committedBefore returns the highest index that was committed in any term below the given term. The leader of the given term must have
-// this entry. It can lack the commits of higher terms, because delayed votes can elect it after those commits.
+// committedBefore returns the highest index that was committed before the given term. The leader of that term must have this entry.
 func (h *raftHistory) committedBefore(term uint64) (last uint64) {
 	for t, index := range h.commits {
+		// Ignore later terms: delayed votes can still elect a leader after a later term has committed entries.
 		if t < term {
 			last = max(last, index)
 		}

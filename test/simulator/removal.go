@@ -12,8 +12,7 @@ func (p *process) hasRemoved(id uint64) bool { return p.machine.Removed(kv.Membe
 // has a vote.
 func (p *process) rejects(id uint64) bool { return p.hasRemoved(id) && !p.member.state.HasVote(id) }
 
-// noticeRemovals marks the simulated members that are removed according to the log entries that p has applied. A removed member that
-// still runs then waits for a peer to confirm its removal; see watchRemoval.
+// noticeRemovals tells the simulator about the member removals that this process has applied.
 func (p *process) noticeRemovals() {
 	for _, m := range p.member.sim.members {
 		if m.removed || !p.hasRemoved(m.id) {
@@ -53,8 +52,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Find out whether the member was removed for being unreachable. Below feature level 3, the cause of a removal is unknown. If the
-	// autopilot is on, treat an unknown cause as "unreachable", because only the autopilot removes members in such a simulation.
+	// Below feature level 3, the cause of a removal is not recorded. Assume that the member was unreachable if the autopilot is on,
+	// because nothing else removes members in such a simulation.
 	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
 	if wasAbsent {
@@ -63,8 +62,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	p.saveAndEnd()
 }
 
-// saveAndEnd saves the member file, kills the process, and restarts it at once, as a supervisor would. The caller must first record in
-// the file why the member ID must not be used again.
+// saveAndEnd saves member.json, and then kills and restarts the process. The caller must first record in p.file why the member's ID
+// must not be used again.
 func (p *process) saveAndEnd() {
 	m := p.member
 	if p.saveFile() == nil {

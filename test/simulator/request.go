@@ -20,9 +20,7 @@ type request struct {
 	next       func() // called instead of scheduling the client's next request
 }
 
-// stateVersion identifies a state of the store by its revision and its cluster time. It is used to
-// detect stale responses. A response is stale if any client had received a newer state before the
-// request was sent.
+// stateVersion says how recent a state of the store is. The simulator uses it to detect stale responses.
 type stateVersion struct {
 	revision kv.Revision
 	time     kv.Time

@@ -13,8 +13,7 @@ import (
 // A run with Options.Shape checks this property: after the faults have ended, the autopilot restores the planned shape of the cluster
 // (the number of voters, their distribution over zones, and the zone of the leader) without an operator, and then changes nothing.
 
-// shapeSettings describes the cluster layout that the autopilot must maintain: the numbers of zones, voters and spare learners, and
-// the zone of the leader. Below feature level 3, there are no zones, and the autopilot removes dead members at once.
+// shapeSettings describes the cluster layout that the autopilot must maintain. Zones need feature level 3.
 type shapeSettings struct {
 	zones, voters, spares int
 	leaderZone            string
@@ -29,8 +28,8 @@ type place struct {
 
 func (m *member) addr() string { return fmt.Sprintf("%s:%d", m.name(), 2380+m.place.moves) }
 
-// drawShape prepares a simulation of how the autopilot distributes voters over zones, if Options.Shape is set. It chooses random
-// numbers of zones, voters and spare learners. For speed, such a simulation has fewer requests, messages and snapshots.
+// drawShape chooses random numbers of zones, voters and spare learners for the autopilot to maintain. It does nothing unless
+// Options.Shape is set.
 func (set *runSettings) drawShape(o *Options) {
 	if !o.Shape {
 		return
@@ -54,6 +53,7 @@ func (set *runSettings) drawShape(o *Options) {
 	if o.Lasting {
 		shape.voters, shape.spares, set.autopilot.removeAfter = set.members, pick(r, 0, 0, 1, 2), time.Hour
 	}
+	// Use fewer requests and snapshots, to make the simulation faster.
 	l := &set.workload
 	l.clients, l.pause, l.watchers, l.leaseHolders, l.valueBytes, l.compactInterval, l.authInterval = 1, 2*time.Second, 0, 0, 0, 0, 0
 	set.replica.snapshotBytes, set.replica.segmentBytes = max(set.replica.snapshotBytes, 16<<10), 64<<10
@@ -132,9 +132,9 @@ func (p *process) publishAddr() {
 	}
 }
 
-// checkShape runs the simulation until the voters, zones and leader match shapeSettings. They must then stay unchanged for 12 election
-// timeouts. The autopilot would make any further change within that time.
+// checkShape checks that the cluster settles on the voters, zones and leader that shapeSettings asks for.
 func (s *simulation) checkShape() {
+	// The autopilot acts within 12 election timeouts, so a cluster that is unchanged for this long has settled.
 	const restTimeouts, maxTimeouts = 12, 200
 	rested, last, problem := 0, runStats{}, ""
 	for i := 0; rested < restTimeouts; i++ {

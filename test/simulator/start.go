@@ -53,8 +53,7 @@ func (m *member) start() {
 	}
 }
 
-// open inspects the data directory, lets start.Decide choose what to do, and creates the process of the member. It returns nil without
-// an error if the member must not use its data.
+// open creates the member's process from its data directory. It returns nil, nil if the member must not use this data.
 func (m *member) open() (*process, error) {
 	facts, _, err := start.Inspect(m.disk.fs, dataDir)
 	if err != nil {

@@ -45,8 +45,8 @@ func (p *process) mayCrashSoon(probability float64) {
 	})
 }
 
-// compactAfterElection waits for a new leader, and makes it take a snapshot and compact its log. The old leader must then catch up from
-// this snapshot. This tests the case in which the old leader has an uncommitted entry at the snapshot's index.
+// compactAfterElection makes the next leader take a snapshot and compact its log. The aim is to send the old leader a snapshot that
+// conflicts with its uncommitted entries.
 func (s *simulation) compactAfterElection(term uint64, deadline int64) {
 	leader := s.leader()
 	if leader == nil || leader.paused || leader.state.Term <= term || leader.state.LeaderSince == 0 {

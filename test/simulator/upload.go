@@ -40,8 +40,8 @@ func (m *model) storePiece(p *piece) {
 	m.uploads[p.Upload][p.Offset] = int64(len(p.data))
 }
 
-// finishUpload reports whether all pieces of the large value of the command c have arrived. It also removes these pieces from the
-// model. It returns true if c's value was not uploaded in pieces.
+// finishUpload ends the piecewise upload of a command's large value, and reports whether all pieces have arrived. It returns true for a
+// command without an upload.
 func (m *model) finishUpload(c *command) bool {
 	if c.upload == (machine.UploadID{}) {
 		return true

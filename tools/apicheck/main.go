@@ -87,9 +87,8 @@ func load(fset *token.FileSet) (map[string]*types.Package, error) {
 	return result, err
 }
 
-// hideFields simplifies the structs in the package p, to make the saved description of its API smaller. Unexported fields get a
-// placeholder type. If p is outside this module, one placeholder replaces all fields of a struct. Neither change affects whether a
-// struct supports ==.
+// hideFields replaces irrelevant struct fields with placeholders, to make the saved description of a package's API smaller. It
+// preserves whether a struct supports ==.
 func hideFields(p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		object, ok := p.Scope().Lookup(name).(*types.TypeName)
@@ -105,6 +104,7 @@ func hideFields(p *types.Package) {
 			continue
 		}
 		if !strings.HasPrefix(p.Path(), module) {
+			// For a struct from another module, one placeholder replaces all fields.
 			named.SetUnderlying(types.NewStruct([]*types.Var{types.NewField(token.NoPos, p, "_", hidden(s), false)}, nil))
 			continue
 		}
@@ -215,9 +215,8 @@ func incompatible(released, current map[string]*types.Package) (changes []string
 	return changes
 }
 
-// restoreNames handles types that were renamed or moved, and whose old name is now an alias. It
-// gives each such type its old name and package again, until undo is called. Otherwise, apidiff would
-// report every parameter and result of this type as changed, because it compares types by package and name.
+// restoreNames gives renamed or moved types their old names back until undo is called, if the old name remains as an alias. Without
+// this, apidiff would report every use of such a type as an API change.
 func restoreNames(old, current *types.Package) (undo func()) {
 	originals := map[*types.TypeName]types.TypeName{}
 	for _, name := range old.Scope().Names() {

@@ -88,11 +88,9 @@ func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	}
 }
 
-// EachOnce is like [Each], but for slow tests. It injects only one kind of fault per file system call, taking the kinds in turn, unless
-// -crashpoints.all is set.
+// EachOnce is a cheaper [Each] for slow tests. It tries only one kind of fault per file system call, unless -crashpoints.all is set.
 //
-// With background goroutines, a call may not occur in every run, so its fault may never be injected. EachOnce logs such faults, and
-// fails if they are more than a quarter of all.
+// It also suits tests whose calls vary between runs: up to a quarter of the planned faults may remain uninjected.
 func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	each(t, minCalls, test, *all)
@@ -125,8 +123,8 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 			}
 		}
 	}
-	// Tolerate some runs that never reach the file system call chosen for their fault. The calls were recorded in earlier runs, and
-	// goroutine scheduling can change them, for example the index in a snapshot's file name.
+	// Goroutine scheduling makes the file system calls vary between runs. So tolerate some runs that never make the call at which their
+	// fault was planned.
 	if reached < runs*3/4 {
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}
