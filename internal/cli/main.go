@@ -65,8 +65,8 @@ func signalContext(cmd *cobra.Command) (ctx context.Context, stop func()) {
 		return childprocess.NotifyContext(context.Background())
 	}
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	// When the terminal is closed, SIGHUP stops 'concord dev' cleanly, so that it deletes its data. This does not apply
-	// under nohup, which ignores SIGHUP. For 'concord serve' and 'concord etcd', SIGHUP requests a reload instead.
+	// Closing the terminal sends SIGHUP. Catch it, so that 'concord dev' can delete its data before it exits. Under nohup, leave the
+	// signal ignored.
 	if cmdutil.Has(cmd, cmdutil.Temporary) && !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
 		// The shell and the kernel can each send SIGHUP. Keep catching it, so that the second signal does not kill the

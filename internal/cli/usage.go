@@ -129,11 +129,10 @@ func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 	return similar[:min(len(similar), maxSuggestions)]
 }
 
-// similarCommands suggests commands after the user has typed an unknown subcommand of cmd. If some subcommands have the typed name in
-// SuggestFor, only these are suggested. Otherwise it suggests subcommands with a similar name, and sub-subcommands with exactly that
-// name.
+// similarCommands suggests what the user may have meant by an unknown subcommand of cmd.
 func similarCommands(cmd *cobra.Command, name string) (similar []string) {
 	hasSynonym := func(sub *cobra.Command) bool { return slices.Contains(sub.SuggestFor, name) }
+	// If the typed name is a known synonym of a command, do not guess from its spelling.
 	isSynonym := slices.ContainsFunc(cmd.Commands(), hasSynonym)
 	for _, sub := range cmd.Commands() {
 		part := strings.HasPrefix(sub.Name(), name) || strings.HasPrefix(name, sub.Name())

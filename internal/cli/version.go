@@ -44,9 +44,8 @@ func buildOf(info *debug.BuildInfo) build {
 	if info.Main.Version != "(devel)" {
 		b.Module = info.Main.Version
 	}
-	// If 'go install' has built the program from a module version, the build information contains
-	// no vcs.revision. Take the commit from the version instead: for a commit without a tag, the
-	// version ends with a dash and the first 12 digits of the commit hash.
+	// A binary from 'go install ...@version' has no vcs.revision. Take the commit from the module version instead: a pseudo-version
+	// ends with the commit hash.
 	if name, _, _ := strings.Cut(b.Module, "+"); strings.Count(name, "-") >= 2 {
 		b.Commit = name[strings.LastIndex(name, "-")+1:]
 	} else if b.Module != "" {

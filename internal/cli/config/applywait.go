@@ -29,7 +29,7 @@ type rollout struct {
 	// readers lists the applications that read the configuration. It is fetched just before the change is written, and updated
 	// afterwards. An application that disappears stays in the list, because the change may have made it exit.
 	readers []seenReader
-	// unproven is true if an undo may not help: an application selected by --undo-if has not accepted the old configuration.
+	// unproven is true if the old configuration may be bad too, because an application named in --undo-if has not accepted it.
 	unproven bool
 }
 
@@ -70,7 +70,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
-	// --undo-if may return to the current configuration. So first wait until the applications have accepted or rejected it.
+	// Wait until the applications have accepted or rejected the current configuration. It is what --undo-if would restore if our change
+	// fails.
 	behind := func(reader seenReader) bool {
 		return !reader.gone && r.selects(reader) && p.AwaitsJudgement(&reader.ConfigReader)
 	}
@@ -82,8 +83,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	// The previous change was not accepted, so the client that made it may be about to undo it. Wait briefly, because our write would
-	// make that undo fail.
+	// Another client may be about to undo the previous configuration change. Give it a moment, because our write would make its undo
+	// fail.
 	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
@@ -128,8 +129,8 @@ type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
-	// Both fields are sets of configuration keys. A key is in "used" if an application has run with its value. It is in "overridden" if
-	// an application reads it, but uses another value instead.
+	// These sets contain the configuration keys that some application uses, and the keys that some application overrides with another
+	// value.
 	used, overridden map[string]bool
 	// untested lists the changed keys whose new value no application has used, because other keys override them. The list is sorted.
 	untested []string
@@ -175,8 +176,7 @@ func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	return v
 }
 
-// overrideNotes returns a note for each application that will not use some values of the plan p. This happens if the application reads
-// several prefixes, and a later --prefix overrides these values. All keys of the plan are checked, even unchanged ones.
+// overrideNotes returns a note for each application that overrides some of the plan's keys with a later --prefix.
 func (r *rollout) overrideNotes(p *apply.Plan, written kv.Revision) (notes []string) {
 	changed, unchanged := p.Versions(written)
 	isForeign := func(key string) bool { return changed[key] == 0 && unchanged[key] == 0 }
@@ -206,8 +206,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// If the application still rejects an older revision, do not trust reader.Revision. That number is then left over from an
-		// earlier cluster.
+		// Trust reader.Revision only if the application reports no rejection. It could be a stale number from a previous cluster.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.addRunning(&reader, versions)
 			continue
@@ -226,8 +225,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 	return v
 }
 
-// hasSuccessor reports whether a new process on the same host has replaced an application process that is gone. The new process must
-// use the configuration of the given revision, or a newer one.
+// hasSuccessor reports whether an application that has disappeared is running again on the same host. Its configuration must be at
+// least as new as the given revision.
 func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	host, _, _ := strings.Cut(gone.Instance, ",")
 	return slices.ContainsFunc(r.readers, func(s seenReader) bool {

@@ -129,8 +129,8 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 		for i := range res.KVs {
 			k := &res.KVs[i]
-			// When dumping into a directory, also include the placeholder keys that Consul creates for folders. 'concord apply' can
-			// then manage and delete them.
+			// A dump into a directory includes Consul's folder markers (keys that end in "/"), so that 'concord apply' can manage and
+			// delete them.
 			adoptable := dir != "" && keyclass.Of(k) == "" && len(k.Key) > len(r.Prefix)
 			if !adoptable && !keyclass.IsSetting(string(r.Prefix), k) {
 				omitted = append(omitted, output.Printable(k.Key))

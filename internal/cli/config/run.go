@@ -204,8 +204,8 @@ type runner struct {
 	failed   map[string]string
 	failure  error
 	restarts bool // the running process must end for new values
-	// wasChanged is true once the child process was restarted or signaled because of new values. If the child exits soon after such a
-	// change, this counts as a failure, even with the exit code 0.
+	// wasChanged is true once the child process has received a configuration change. An exit soon after a change counts as a failure,
+	// even with the exit code 0.
 	wasChanged bool
 	loop       *reload.Loop
 	// revision and cluster are the revision and the cluster ID at which the keys were last read.
@@ -213,8 +213,8 @@ type runner struct {
 	cluster  kv.ClusterID
 	// emptyPrefixes had no keys at the last read.
 	emptyPrefixes []string
-	// nameless lists the keys that are equal to a --prefix, as of the last read. Variables and files are named after the part of a key
-	// that follows the prefix. For these keys, that name would be empty.
+	// nameless lists the keys that are exactly equal to a --prefix. Stripping the prefix leaves no name for their environment variable
+	// or file.
 	nameless []string
 	// overridden lists the keys that had no effect at the last read, because a later --prefix supplied a different value for the same
 	// setting.

@@ -34,8 +34,7 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	return r.loadCached(ctx, err)
 }
 
-// loadOld switches back to the previous configuration after the child process has failed. If the child failed at its first start,
-// loadOld uses the configuration in the cache file instead. It returns an error if there is no configuration to switch to.
+// loadOld switches back to an older configuration after the child process has failed. It returns an error if there is none.
 func (r *runner) loadOld(ctx context.Context, cause error) error {
 	previous, mayUseCache := r.previous, r.mayUseCache
 	r.previous, r.mayUseCache = nil, false
@@ -45,6 +44,7 @@ func (r *runner) loadOld(ctx context.Context, cause error) error {
 		r.entries = previous
 		return nil
 	case mayUseCache:
+		// The child failed at its first start, so only the cache file can hold an older configuration.
 		return r.loadCached(ctx, cause)
 	}
 	return cause
@@ -79,12 +79,11 @@ func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}
 		defer os.RemoveAll(private)
-		// The --check command may run as another user (see --owner and --mode), so other users must be able to pass through this
-		// directory. Mode 0711 allows that, but forbids listing. The files stay hidden, because they go into a subdirectory with a
-		// random name.
+		// Let other users enter this directory, but not list it. The --check command may run as another user; see --owner and --mode.
 		if err := os.Chmod(private, 0o711); err != nil {
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}
+		// The random name hides the files from other users, who cannot list the parent directory.
 		files := keyfiles.Files{Dir: filepath.Join(private, rand.Text()), Access: r.dir.Access}
 		if err := files.Replace(entries, 0); err != nil {
 			return fmt.Errorf("write the files for --check: %w", err)

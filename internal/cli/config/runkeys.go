@@ -26,8 +26,7 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, snapshot
 	return entries, snapshot, err
 }
 
-// entriesOf returns the configuration entries below all values of --prefix, in the order of the prefixes. The field Source of an entry is
-// its complete key, including the prefix. It is an error if none of the prefixes has any keys.
+// entriesOf reads and merges the configuration entries under each --prefix. It returns an error if there are none.
 func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]configfile.Entry, error) {
 	var all []configfile.Layer
 	stored := map[string]kv.KeyValue{}
@@ -93,10 +92,10 @@ func namelessText(key string) string {
 		output.Printable([]byte(key)))
 }
 
-// merge combines the configuration entries from all --prefix flags. If two entries conflict, the later prefix wins. Entries with equal
-// keys always conflict. With --files, "tls" and "tls/cert" conflict too, because "tls" cannot be both a file and a directory.
+// merge combines the configuration entries from all --prefix flags. If two entries conflict, the later prefix wins.
 func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err error) {
 	if r.files != "" {
+		// With --files, even "tls" and "tls/cert" conflict, because "tls" cannot be both a file and a directory.
 		entries, _, err = configfile.Merge(all...)
 		return entries, err
 	}

@@ -64,8 +64,8 @@ func (r *runner) run(ctx context.Context) error {
 		if err == nil {
 			again, err = r.runOnce(ctx, env)
 		} else {
-			// Writing the files has failed, perhaps because the disk is full. Retry the same values only once, because each attempt
-			// restarts the child process.
+			// Writing the files has failed, perhaps because the disk is full. Each retry restarts the child process, so allow only one
+			// retry per configuration.
 			if values := r.received(r.entries); !maps.Equal(values, unwritten) {
 				unwritten = values
 				r.keys.SetChanged()
@@ -152,9 +152,10 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	return status, notReady, err
 }
 
-// returnToOld goes back to the old configuration after the child process has failed. The new configuration is not tried again until a
-// key changes. The given error is sent to the cluster, so it must not contain configuration values.
+// returnToOld goes back to the old configuration after the child process has failed. The given error is sent to the cluster, so it must
+// not contain configuration values.
 func (r *runner) returnToOld(ctx context.Context, cause error) error {
+	// Remember the bad configuration, so that it is not tried again until a key changes.
 	r.failed, r.failure = r.received(r.entries), cause
 	r.loop.Reject(cause.Error())
 	if err := r.loadOld(ctx, cause); err != nil {

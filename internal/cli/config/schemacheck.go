@@ -20,8 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// compiledSchema is a schema with its parsed rules. It validates all keys of a prefix together, as one document. A value is validated
-// with the type, such as string or number, that it has in the user's configuration file.
+// compiledSchema is a parsed schema. It validates all keys under a prefix as one document. Values keep the types that they have in the
+// user's configuration file, such as string or number.
 type compiledSchema struct {
 	kv.Schema
 	rules *keyschema.Schema
@@ -173,11 +173,11 @@ func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Vi
 	} else if err != nil {
 		return nil, err
 	}
-	// Existing violations in unrelated keys are only warnings. With Schema.Strict they remain errors, because the cluster then
-	// validates the whole prefix on each write.
+	// Tolerate violations that already exist in unrelated keys.
 	tolerated := map[kv.Violation]bool{}
 	for _, v := range s.violations(keyschema.Document{Keys: values}) {
 		_, exists := values[v.Key[len(prefix):]]
+		// With Schema.Strict, nothing can be tolerated: the cluster validates all keys under the prefix on each write.
 		tolerated[v] = !s.Strict && !c.own[v.Key] && (exists || !strings.HasPrefix(v.Key+"/", c.prefix))
 	}
 	replacesAll := (c.prune || len(values) == 0) && strings.HasPrefix(prefix, c.prefix)

@@ -231,8 +231,7 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 	return r.reloadAndSave(ctx)
 }
 
-// update renders the template with keys from the cluster, and writes the output file. The boolean result is true if the --check command
-// or the file write failed for these keys.
+// update renders the template with keys from the cluster, and writes the output file.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
 	// Only at startup may the cached keys be used after a failure.
@@ -251,6 +250,7 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 	})
 	if err = cmp.Or(err, ctx.Err()); err == nil {
 		err = r.install(ctx, output, snapshot.Revision())
+		// The configuration counts as rejected if the --check command or the file write has failed.
 		rejected = err != nil
 	}
 	if err == nil {

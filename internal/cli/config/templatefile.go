@@ -16,9 +16,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// reloadMarker returns the path of a marker file that records a pending reload. The marker is created
-// before the output file is replaced, and removed after the reload has succeeded. Without it, the next run
-// of the command would find the output file up to date, and leave the program with its old configuration.
+// reloadMarker returns the path of a marker file that exists while a reload is pending. If this process dies between replacing the
+// output file and reloading, the marker tells the next run to reload.
 func (r *renderer) reloadMarker() (string, error) {
 	target, _, err := r.file.Target()
 	return keyfiles.Marker(target, "reload"), err
@@ -85,8 +84,8 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 		return f.Close()
 	})
 	if err == nil && !changed && r.cache != nil && (!r.started || !bytes.Equal(output, r.accepted)) {
-		// The output file is already up to date, but another process may have written it without validation. Run the user's --check
-		// command anyway, because only validated values may be saved in the cache file.
+		// Run --check even though the output file is up to date. Another process may have written it unchecked, and only checked values
+		// may be cached.
 		var target string
 		if target, _, err = r.file.Target(); err == nil {
 			err = r.runCheck(ctx, target)
@@ -115,12 +114,12 @@ func (r *renderer) hasOther(output []byte) bool {
 	return len(content) > 0 && !bytes.Equal(content, output)
 }
 
-// reloadAndSave runs the --reload command if a reload is pending. It then updates the cache file with the keys that the template has
-// read. It skips this update if another process has replaced the output file.
+// reloadAndSave runs a pending --reload command, and then saves the template's keys in the cache file.
 func (r *renderer) reloadAndSave(ctx context.Context) error {
 	if err := r.reloadIfPending(ctx); err != nil {
 		return err
 	}
+	// Do not cache the keys if another process has replaced the output file in the meantime.
 	if r.cache != nil && r.unsaved != nil && !r.hasOther(r.accepted) {
 		r.cache.Save(r.unsaved)
 	}
@@ -187,8 +186,8 @@ func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
 		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
-		// If Ctrl-C has killed the --reload command, end this process too. After a --check command, this process must continue, to
-		// delete its temporary file.
+		// If Ctrl-C has killed the --reload command, end this process too. Do not do this for --check, whose temporary file must still
+		// be deleted.
 		if flag == "--reload" {
 			status.Raise()
 		}

@@ -17,8 +17,7 @@ import (
 // resolver is a DNS resolver that can forward the queries for some domains to a member.
 type resolver struct {
 	name string
-	// The field place is the location of the resolver's configuration. The field reload is the
-	// command that activates this configuration.
+	// These texts tell the user where to put the resolver's configuration, and how to reload it.
 	place, reload string
 	config        func(servers []netip.AddrPort, domains []string) string
 }

@@ -101,10 +101,10 @@ func (h *holder) awaitLoss() {
 	}
 }
 
-// killTime returns when to kill the user's program if the lease cannot be renewed. The result lies 3/4 of the way from
-// [coord.Lease.Deadline] to [coord.Lease.Expires]. The program must be gone by Expires, because the store can then release the lock.
+// killTime returns when to kill the user's program if the lease cannot be renewed.
 func (h *holder) killTime() time.Time {
 	deadline, expires := h.lock.Lease().Deadline(), h.lock.Lease().Expires()
+	// Leave a safety margin. The program must be gone when the lease expires, because another client can then take the lock.
 	return deadline.Add(expires.Sub(deadline) * 3 / 4)
 }
 

@@ -41,22 +41,21 @@ type lastRun struct {
 	Host   string    `json:"host,omitempty"`
 }
 
-// With --once-per, a run may start slightly before its interval has passed. maxEarly is the upper limit of this tolerance. It exceeds
-// one hour, because daylight saving time can shorten a day by an hour.
+// maxEarly limits how far ahead of schedule a --once-per run may start. It must cover the hour that a day can lose to daylight saving
+// time.
 const maxEarly = 2 * time.Hour
 
-// earliest returns the time from which the user's command may run again: slightly before the --once-per interval ends. The tolerance is
-// needed because cron is not exact. Without it, a start that is one second early would be skipped, and a whole interval would have no
-// run.
+// earliest returns the time from which --once-per allows the next run.
 func (s oncePerSchedule) earliest(last lastRun) time.Time {
+	// Allow a slightly early start, because cron is not exact. Refusing it would leave a whole period without a run.
 	return last.Period.Add(s.period - min(s.period/10, maxEarly))
 }
 
-// next returns the [lastRun] to store if the user's command starts now. If the command starts slightly early, the next --once-per
-// interval still begins at the scheduled time. Otherwise, the schedule would drift earlier with each run.
+// next returns the [lastRun] to store if the user's command starts now.
 func (s oncePerSchedule) next(last lastRun, now time.Time) lastRun {
 	run := lastRun{Started: now, Period: now}
 	if due := last.Period.Add(s.period); due.After(now) {
+		// The command starts early. Count the period from the scheduled time, so that the schedule does not drift.
 		run.Period = due
 	}
 	return run
@@ -77,7 +76,7 @@ func (s oncePerSchedule) isDue(ctx context.Context, store kv.KV) (last lastRun, 
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is how long 'lock --once-per' waits to see whether the command really starts on the machine that holds the lock.
+// startTime is how long 'lock --once-per' gives another lock holder to start the user's command.
 const startTime = time.Second
 
 // mayBeDue reports whether it is time to run the scheduled command again. The caller need not hold the lock.
@@ -85,8 +84,8 @@ func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last las
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
 	}
-	// Another client may have just recorded a run, and will undo that if its command fails to start. Give it time to do so, and check
-	// again.
+	// The lock holder records a run before it starts the command, and takes the record back if the start fails. So if the lock is held,
+	// wait briefly and check again.
 	holders, err := store.Range(ctx, kv.Range{Key: []byte(s.lock + "/"), End: kv.Prefix([]byte(s.lock + "/")), CountOnly: true})
 	if err != nil {
 		return last, false, err
@@ -121,7 +120,8 @@ func (s oncePerSchedule) acquireWhileDue(
 		for retry.Sleep(waiting, min(startTime, s.period/10)) {
 			// Errors are ignored here, because the call of acquire below reports them.
 			if run, stillDue, err := s.mayBeDue(waiting, store); err == nil && !stillDue {
-				// Stop waiting. If the other machine held the lock into the next period, the command would run twice in a row.
+				// Another host has started the command, so stop waiting for the lock. If we got the lock in the next period, the
+				// command would run twice in a row.
 				last, due = run, false
 				cancel()
 			}

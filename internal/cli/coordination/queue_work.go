@@ -71,9 +71,9 @@ type worker struct {
 	endWork context.CancelFunc
 	lastJob atomic.Pointer[coord.Job]
 	emptied atomic.Bool // --until-empty has stopped the worker
-	// These fields hold the outcome of the job that was in progress when the worker was stopped. status is the exit status of the job's
-	// child process. startErr is set instead if that process could not start.
-	status   childprocess.Status
+	// status is the exit status of the job that was running when the worker was stopped.
+	status childprocess.Status
+	// startErr is set if the worker stopped because a job's process could not start.
 	startErr error
 }
 
@@ -162,9 +162,9 @@ func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 	}
 }
 
-// isDenied reports whether the caller lacks the permission to delete jobs. It tests this with a delete in the Failure branch of a
-// transaction without conditions. That branch is never executed, but the store still checks its permissions.
+// isDenied reports whether the client lacks the permission to delete jobs.
 func (w *worker) isDenied(ctx context.Context) bool {
+	// This deletes nothing: without conditions, the Failure branch never runs. The store still checks the permissions for it.
 	_, err := w.client.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: []byte(w.name + queuekey.Jobs)}}})
 	return errors.Is(err, kv.ErrPermissionDenied)
 }
@@ -242,11 +242,11 @@ func jobFailure(code int, errorOutput string) error {
 
 const exitCannotExecute = 126
 
-// stopWith stops the queue worker, and records how the current job's process has ended or why it could not start. The result is always
-// an error, so that the job returns to the queue. This run does not count as a failed attempt.
+// stopWith stops the queue worker, and saves the outcome of the current job's process. The job does not count as failed.
 func (w *worker) stopWith(status childprocess.Status, startErr error) error {
 	w.stop()
 	w.endWork()
 	w.status, w.startErr = status, startErr
+	// Returning an error puts the job back into the queue.
 	return errors.New("the worker stops")
 }

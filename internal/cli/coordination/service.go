@@ -126,9 +126,8 @@ func withAddress(ctx context.Context, stderr io.Writer, c *client.Client, in ser
 	return in, err
 }
 
-// sourceAddress returns the IP address from which this machine connects to the cluster. It uses the
-// first entry of addrs that is not a loopback address. If all entries are loopback addresses, the
-// cluster runs only on this machine, and the result is 127.0.0.1.
+// sourceAddress returns the IP address from which this machine connects to the members at addrs. It falls back to 127.0.0.1, for
+// example if the whole cluster runs on this machine.
 func sourceAddress(ctx context.Context, addrs []string) string {
 	d := net.Dialer{Timeout: time.Second}
 	for _, addr := range addrs {

@@ -108,8 +108,8 @@ func warnOfUnusedPath(w io.Writer, c *service.Check) {
 	}
 }
 
-// warnOfLoopback prints a warning if the health check of a valid service instance has a loopback address, and the members run on several
-// machines. The members run the health check, so each would test its own machine.
+// warnOfLoopback warns about a health check with a loopback address. The cluster's members run the check, so each would test its own
+// machine. The instance must already be validated.
 func warnOfLoopback(w io.Writer, in service.Instance, members []kv.Member) {
 	if in.Check == nil {
 		return

@@ -121,8 +121,7 @@ func (s *serviceProcess) prepare(ctx context.Context) error {
 	return nil
 }
 
-// awaitCluster waits until the cluster has a leader or ctx ends. It then uses the member list to choose the default address of the
-// service instance. Until then, that address is only a guess, such as 127.0.0.1, which other machines may be unable to reach.
+// awaitCluster waits until the cluster has a leader or ctx ends, and then sets the final address of the service instance.
 func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 	s.report("the cluster is unavailable; the program starts, and is registered later")
 	for reported := false; ; reported = true {
@@ -131,6 +130,7 @@ func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
+			// So far the default address was a guess, such as 127.0.0.1. The member list shows which network to use.
 			s.provisional = false
 			s.instance, err = withAddress(ctx, s.std.Err, s.client, s.requested, members)
 			return err
@@ -182,12 +182,11 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	if err != nil {
 		return err
 	}
-	// Canceling ctx must not stop the program: SIGHUP can cancel ctx, and many programs must survive that signal.
+	// Keep the child process running when ctx is canceled. The cause may be SIGHUP, which many programs treat as a request to reload.
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
-	// The registration must wait if another process already listens on the service's port. If port checks are disabled, assume that one
-	// does.
+	// A port that is already in use delays the registration. With --no-port-check we cannot tell, so assume that it is in use.
 	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
@@ -250,7 +249,8 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 // can then never be registered.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
-	// Test the old address first. In the other order, a child that opens both addresses between the tests would cause a false alarm.
+	// Test the old address first. Otherwise a child that starts listening between the two tests would seem to listen only on the old
+	// address.
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
 }
 
@@ -267,12 +267,11 @@ const (
 	portPoll = 25 * time.Millisecond
 	// portHint is the delay before the warning that the service's port accepts no connections.
 	portHint = 5 * time.Second
-	// bindTime is how long to wait before registering a service instance whose port is already in use. Such an instance usually fails
-	// to bind the port, and exits within this time. Registering it at once would overwrite the registration of the process that owns
-	// the port.
+	// bindTime delays the registration of a service whose port is already in use. The child process usually fails within this time, so
+	// the port's owner keeps its registration.
 	bindTime = 500 * time.Millisecond
-	// takeoverTime is how long to wait for another process to give up the same service instance ID and port. After that, we assume that
-	// the port is shared, and register anyway.
+	// takeoverTime is how long to wait for another process that is registered as the same service instance. If it is still there
+	// afterwards, we assume that it shares the port, and register anyway.
 	takeoverTime = 10 * time.Second
 	// registerGrace is how long a running registration request may continue after this command was told to stop.
 	registerGrace = 5 * time.Second
@@ -308,9 +307,8 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// Let the registration request finish even if ctx is canceled. An aborted request could still take effect, and leave a
-		// registration that this process cannot remove. Wait at most registerGrace, because the wait delays the shutdown of the child
-		// process.
+		// Give the request a little time to finish after ctx is canceled. An aborted request could still create a registration that
+		// this process cannot remove.
 		registering, cancel := retry.WithGrace(ctx, registerGrace)
 		r, err := register(registering, s.std, s.client, s.instance, s.ttl)
 		cancel()
@@ -333,9 +331,8 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 	return false, nil
 }
 
-// awaitOtherProcess waits, at most for takeoverTime, until no other process is registered as this service instance. Registering earlier
-// would overwrite that process's entry. If our child process then failed, the entry would be removed although the other process still
-// runs.
+// awaitOtherProcess waits until no other process is registered as this service instance, or until takeoverTime has passed. This keeps a
+// child process that is about to fail from replacing the registration of a healthy one.
 func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, takeoverTime)
 	defer cancel()

@@ -103,8 +103,7 @@ func (l *Limits) checkMemory(root fs.FS) error {
 	return nil
 }
 
-// inFlightShare limits the total size of the large requests (64 KiB or more) that are in progress.
-// The maximum is the memory limit divided by inFlightShare.
+// Large requests (64 KiB or more) that are in progress may together use at most 1/inFlightShare of the memory limit.
 const inFlightShare = 4
 
 // Options returns the options for concord.Open.

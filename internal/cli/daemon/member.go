@@ -173,11 +173,10 @@ func ServeClients(ctx context.Context, node *concord.Node, cluster kv.Cluster, c
 	return errors.Join(err, node.Close())
 }
 
-// WaitUntilReady waits until node has applied all committed entries. Until then, its state can be
-// outdated; for example, authentication can still be disabled in it. If there is no quorum,
-// WaitUntilReady returns after five seconds, as etcd does. The member then serves the requests that
-// need no quorum.
+// WaitUntilReady waits until node has applied all committed entries. Before that, its state can be outdated; for example,
+// authentication can still be off.
 func WaitUntilReady(ctx context.Context, node *concord.Node) {
+	// Give up after five seconds, as etcd does, so that the member can serve requests that need no quorum.
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	_ = node.Ready(ctx) // ServeClients handles a failure of node

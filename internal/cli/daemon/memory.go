@@ -53,8 +53,8 @@ const (
 	heapLimitStep = 64
 )
 
-// AdjustHeapLimit keeps tuning Go's soft memory limit and GOGC until ctx ends. Go's limit is the given limit minus stateBytes(), the
-// size of the stored data. AdjustHeapLimit does nothing if the environment sets GOMEMLIMIT.
+// AdjustHeapLimit keeps tuning Go's soft memory limit and GOGC until ctx ends. The heap and the stored data (stateBytes) should
+// together fit into the given limit.
 func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) {
 	if limit <= 0 || os.Getenv("GOMEMLIMIT") != "" {
 		return
@@ -117,7 +117,8 @@ const minGarbage = 30 << 20
 //   - the allocations of the last second
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
-		// The more there is to scan, the more garbage may pile up between collections. One collection per second is acceptable.
+		// A long scan makes a collection expensive, so allow at least as much garbage as there are bytes to scan. Under load, allow up
+		// to 2.5 times as much, aiming at one collection per second.
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {
 			return int(percent)
 		}

@@ -43,7 +43,7 @@ type idleDetector struct{ atLastCall, atLastEnd uint64 }
 
 // loadEnded reports whether the process has become idle after allocating a lot of memory.
 func (d *idleDetector) loadEnded(allocated, live uint64) bool {
-	// A larger live heap takes longer to collect, so it needs more garbage to make a collection worthwhile.
+	// Collecting a large heap is expensive. So wait until the process has allocated at least as much as the live heap holds.
 	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
 	d.atLastCall = allocated
 	if ended {

@@ -16,11 +16,10 @@ const (
 	memberSlack  = time.Millisecond
 )
 
-// IncreaseTimerSlack saves CPU time by letting Linux fire timers slightly later. It may re-exec the program, so call it before a
-// command begins.
+// IncreaseTimerSlack saves CPU time by letting Linux fire timers slightly later. It may re-exec the program, so call it at startup.
 //
-// Go's monitor thread wakes every 20 µs during an fsync. With the default slack, this causes half of all context switches under light
-// load.
+// The saving comes from the Go runtime's sysmon thread, which wakes every 20 µs during an fsync. Under light load, these wake-ups cause
+// half of all context switches.
 func IncreaseTimerSlack() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -35,9 +34,8 @@ func IncreaseTimerSlack() {
 	}
 }
 
-// executeAgainWithSlack sets the Linux timer slack (how late timers may fire), and executes the program again so that all threads
-// inherit the setting. With cgo, there is no other way to set it for the threads that Go starts before main. The function returns only
-// after a failure.
+// executeAgainWithSlack sets the Linux timer slack (how late timers may fire), and re-executes the program. It returns only if that
+// fails.
 func executeAgainWithSlack() {
 	program, err := exec.LookPath(os.Args[0]) // with this path, the process keeps its name
 	if err != nil || !isRunningProgram(program) {
@@ -47,6 +45,7 @@ func executeAgainWithSlack() {
 	if threadSlack() != memberSlack {
 		return // the program would execute itself without end
 	}
+	// After the exec, all threads inherit the setting. With cgo, nothing else reaches the threads that Go starts before main.
 	_ = unix.Exec(program, os.Args, os.Environ())
 }
 

@@ -65,8 +65,7 @@ func (o *followOptions) start() (p history.Position, _ error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, o.save(p) // a wrong path must fail before the first record
 	} else if err == nil && len(text) == 0 {
-		// The file may have lost its content. The position in the history from which to continue is then unknown, so the user must decide
-		// where to start.
+		// An empty file may have lost the saved position. Let the user decide where to continue.
 		return p, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the position file %s is empty", o.file),
 			"to start with the oldest record or at --since, delete the file")
 	} else if err == nil {

@@ -126,8 +126,7 @@ func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err 
 	return key, end, err
 }
 
-// print prints the history records that match q, as JSON or as text. The callback prints the text form. It receives a large record in
-// several parts, with continued=true for all parts but the first.
+// print prints the history records that match q, as JSON or as text. The callback prints the text form.
 func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *kv.HistoryRecord, continued bool) error) error {
 	var all kv.HistoryPage
 	records := []wire.HistoryRecord{}
@@ -163,6 +162,7 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		if l.revision == 0 && len(r.Changes) > room {
 			r.Changes = r.Changes[:room]
 		}
+		// A large record arrives in several parts. The flag "continued" is false only for the first part.
 		return text(r, continued)
 	}
 	var found recordCount
@@ -244,8 +244,7 @@ type recordCount struct {
 	more    bool // the limit has ended the list
 }
 
-// read calls emit for each history record that matches q, up to --limit records. It also fills in a summary: all.Revision is the
-// revision at which it read, and all.Gaps lists the missing revisions.
+// read calls emit for each history record that matches q, up to --limit records.
 func (l *recordList) read(
 	ctx context.Context, c *client.Client, q kv.HistoryQuery, all *kv.HistoryPage, emit func(r *kv.HistoryRecord, continued bool) error,
 ) (found recordCount, _ error) {
@@ -258,6 +257,7 @@ func (l *recordList) read(
 		if !q.Audit {
 			l.env.LoadSecretKeys(ctx, c)
 		}
+		// Tell the caller at which revision the history was read, and which revisions are missing from it.
 		all.Revision, all.Gaps = max(all.Revision, page.Revision), mergeGaps(all.Gaps, page.Gaps)
 		all.Hidden, all.Restricted = all.Hidden+page.Hidden, page.Restricted
 		for i := range page.Records {

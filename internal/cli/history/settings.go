@@ -32,8 +32,8 @@ restore them. Values that are already recorded remain until 'concord purge' remo
 
 The size and the gaps are those of the member that responds. The format value prints on or off.`
 
-// age is a flag value for the maximum age of history records. It is a duration that must have a unit: if "30" were read as 30 seconds,
-// nearly the whole history would be deleted.
+// age is a flag value for the maximum age of history records. It requires a unit: reading "30" as 30 seconds would delete nearly the
+// whole history.
 type age time.Duration
 
 func (a *age) Set(text string) error {

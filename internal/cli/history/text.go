@@ -23,12 +23,12 @@ func recordHead(r *kv.HistoryRecord) string {
 	return text
 }
 
-// authorText describes who made a change: the authenticated user, and the name that the client claims to have. The claimed name is
-// quoted, so that it cannot imitate other output.
+// authorText describes who made a change.
 func authorText(a *kv.Author) string {
 	user := output.ReplaceUnprintable(a.User)
 	switch {
 	case a.Name != "":
+		// The client can send any name. Quote it, so that it cannot imitate other output.
 		return strings.TrimPrefix(user+" "+strconv.Quote(a.Name)+" (unverified)", " ")
 	case a.User != "":
 		return user

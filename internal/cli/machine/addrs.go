@@ -19,8 +19,8 @@ import (
 // changeableFlags are the flags that may differ when 'concord init --start' or 'concord join' is repeated on a machine.
 var changeableFlags = []string{"client-addr", "host", "peer-addr", "zone", "never-vote"}
 
-// saveChangedAddrs writes the values of the address flags (changeableFlags) to the settings file if they differ from the saved ones. The
-// returned function undo restores the previous values. It is nil if nothing has changed.
+// saveChangedAddrs writes new values of the changeableFlags to the settings file. It returns a function that restores the old values,
+// or nil if nothing has changed.
 func (m *machine) saveChangedAddrs(cluster string) (undo func() error, err error) {
 	saved := m.settings.File
 	var changes setup.Settings

@@ -173,7 +173,8 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	}
 	// A restored backup may already use the first token name, so also try a unique one.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
-		// This cannot create two tokens. If the ID already exists, CreateToken only records which machine owns the token.
+		// The loop creates at most one token, because both attempts use the same ID. For an existing ID, CreateToken only records the
+		// owner.
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {
 			return err

@@ -120,10 +120,8 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	return state, m.saveKeys(state, pending, token)
 }
 
-// renewKeys uses a new join token to fetch the cluster's current cryptographic keys. It is for a machine that is already set up, whose
-// keys or root token may no longer be valid.
-//
-// If the request fails, the machine continues with its old keys. A member must be able to start while the other members are stopped.
+// renewKeys uses a new join token to fetch the cluster's current cryptographic keys and a root token. It is for a computer that has
+// already joined.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
 	p, saved := &plan{Member: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]
@@ -138,6 +136,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	if kv.CodeOf(err) == kv.Exists && m.Service {
 		err = fmt.Errorf("%w; if that is the member of this machine, run 'systemctl stop concord' first", err)
 	}
+	// Continue with the old keys. A member must be able to start while the other members are stopped.
 	if err != nil {
 		if ctx.Err() == nil {
 			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",

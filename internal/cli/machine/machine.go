@@ -47,8 +47,8 @@ var machineFlags = map[string]string{
 	"client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir", "zone": "zone", "never-vote": "never-vote",
 }
 
-// newMachine returns a machine that keeps the member's files in dir. An empty dir selects the directories of the systemd service.
-// withDir is an example command line, which the error message suggests if that service is not available.
+// newMachine prepares the setup of a member on this computer. The member's files go into dir or, if dir is empty, into the directories
+// of the systemd service. withDir is an example command line for error messages.
 func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) (m *machine, err error) {
 	m = &machine{std: std, flags: flags}
 	if dir != "" {
@@ -161,8 +161,8 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 	return s.CheckBeforeSetup(m.KeysDir())
 }
 
-// pending returns the keys, settings and profile data that still have to be written to the member's files. joined is the cluster's response
-// to the join request, or nil for the first member.
+// pending collects the data that the setup still has to write to the member's files. Pass the cluster's response to the join request,
+// or nil for the first member.
 func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.Joined) *setup.Pending {
 	changes := setup.Settings{}.Set("env", "prod").Set("cluster", p.Cluster.Name).Set("name", p.Name)
 	changes = append(changes, m.KeySettings()...).Set("tls-hosts", p.TLS.Hosts...).Set("client-addr", p.ClientAddr)
@@ -178,9 +178,9 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	if p.Placement.NeverVote {
 		changes = changes.Set("never-vote", "true")
 	}
-	// Remove these settings from the settings file, by calling Set without a value. Keeping them could do harm. For example, the token
-	// in root-token-file would become valid again after a restore, even if it was revoked.
+	// Remove old settings that could do harm. For example, root-token-file could bring back a revoked token after a restore.
 	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect", "expect"} {
+		// Without a value, Set removes the setting.
 		changes = changes.Set(name)
 	}
 	seeds, endpoints := slices.Clone(p.Cluster.Join), []string{localEndpoint(p.ClientAddr)}

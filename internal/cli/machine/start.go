@@ -205,14 +205,13 @@ func (m *started) update(ctx context.Context) error {
 	return m.accept(status)
 }
 
-// accept returns an error unless the given status shows that the started member is ready. On success, it stores the status in m.
-//
-// A healthy cluster is not enough, because the leader may be unable to reach this member. So the member's own problems are checked too.
+// accept stores the cluster status if it shows that the new member is ready, and returns an error if not.
 func (m *started) accept(status client.ClusterStatus) error {
 	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
 	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 || status.Members[at].Report == nil {
 		return statusError(status.Health.Summary, status.Members...)
 	}
+	// Check the member itself too. Even in a healthy cluster, the leader may be unable to reach it.
 	for _, problem := range status.Members[at].Wrong {
 		if !problem.Minor {
 			return statusError(problem.Reason, status.Members[at])
@@ -256,9 +255,10 @@ func (m *started) getsVote(ctx context.Context) bool {
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
 }
 
-// awaitsLinks reports whether the cluster shows reduced fault tolerance although all voters respond. This is normal just after a
-// learner is promoted, until it has tested its connections to the other voters.
+// awaitsLinks reports whether the voters seem to be still testing their connections to each other, as happens just after a learner is
+// promoted.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
+	// Untested connections show up as reduced fault tolerance although all voters respond.
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)
 }

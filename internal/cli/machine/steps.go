@@ -35,8 +35,8 @@ const (
 	renewKeys     step = "renew keys"     // leads back to NeedsFiles if the cluster responds
 )
 
-// steps returns the actions that the setup command r must perform, given the machine's current setup state. It fails if the command is
-// not allowed in this state. It reads no files; the layout only supplies paths for error messages.
+// steps returns the setup steps that are needed in the given state. It fails if the command is not allowed in this state. It reads no
+// files.
 func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 	if r.token != nil {
 		return r.joinSteps(l, state)
@@ -55,8 +55,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Create the data only if the setup has never done so. A missing data directory is no proof: after a disk loss, new data would
-	// start a second cluster.
+	// Rely on the saved phase, not on whether the data directory exists. After a disk loss, creating the data again would start a
+	// second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
@@ -88,7 +88,7 @@ func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	authorities, _ := certs.ParseCertificates(keys.Authorities)
 	sameKeys := slices.ContainsFunc(authorities, func(c *x509.Certificate) bool { return certs.PinOf(c) == certs.Pin(token.Pin) })
 	stored := backup.ClusterOf(m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"]))
-	// Make sure that the token is for our cluster. Compare the ID in the data directory or, if there is no data, the CA certificate.
+	// Accept the token's cluster ID if the data directory has the same ID. If there is no data, a matching CA certificate is enough.
 	if stored == token.Cluster || stored == 0 && sameKeys {
 		state.ClusterID = token.Cluster.String()
 	}

@@ -20,8 +20,8 @@ const emptyPath = "/empty"
 
 func isModeEtcd() bool { return !exists(keysDir + "/secret") }
 
-// recoverInPlace turns the stopped member into a single-member cluster, in its existing data directory. It is used if the Helm chart
-// runs in the mode "etcd". In this mode, the other pods cannot join a new cluster automatically.
+// recoverInPlace turns the stopped member into a single-member cluster, in its existing data directory. It is for the Helm chart's
+// "etcd" mode, in which the operator must add the other pods by hand.
 func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	if !hasData(dataDir(0)) {
 		return errNoData

@@ -121,12 +121,12 @@ func versionIn[T string | []byte](o object[T]) int64 {
 	return version
 }
 
-// readSecret reads a Kubernetes secret, and checks that it contains the given version of the cluster's keys. The name alone is
-// ambiguous: "x-v2" can be version 2 of the Helm release "x", or version 1 of the release "x-v2".
+// readSecret reads a Kubernetes secret, and checks that it contains the given version of the cluster's cryptographic keys.
 func readSecret(ctx context.Context, api *kubeAPI, name string, version int) (secret object[[]byte], _ error) {
 	if err := api.call(ctx, http.MethodGet, "secrets/"+name, nil, &secret); err != nil {
 		return secret, err
 	}
+	// The secret's name is ambiguous: "x-v2" can be version 2 of the Helm release "x", or version 1 of the release "x-v2".
 	return secret, checkKeys(versionIn(secret), int64(version), 0)
 }
 
@@ -163,8 +163,8 @@ func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files m
 	return string(stored.Data["ca.crt"]), err
 }
 
-// publish creates or updates a Kubernetes ConfigMap. It contains the CA certificate, which clients need. It also tells later pods and
-// jobs the version of the cluster's cryptographic keys. The argument "public" is the existing ConfigMap, or the zero value.
+// publish writes the CA certificate and the version of the cluster's cryptographic keys to a Kubernetes ConfigMap. Pass the existing
+// ConfigMap, or the zero value if there is none.
 func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[string], authority string) error {
 	if o.public == "" || authority == "" && o.version == 1 {
 		return nil

@@ -92,14 +92,12 @@ func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []strin
 	return ips, len(results), err
 }
 
-// announce returns the text with which this pod tells another pod its generation, the number of the cluster's latest restore or
+// announce returns a signed message that tells another pod our generation. The generation is a number that grows with each restore or
 // recovery.
-//
-// The text is signed with an HMAC that also covers the nonce and the pod's DNS domain. So it cannot be replayed for another request, or
-// in another installation with the same secret.
 func (p pod) announce(generation int64, nonce string) (string, error) {
 	data, err := os.ReadFile(keysDir + "/secret")
 	mac := hmac.New(sha256.New, []byte(cmp.Or(textfile.Lines(data)...)))
+	// Signing the nonce prevents replays. Signing the domain prevents reuse in another installation with the same secret.
 	fmt.Fprintln(mac, "concord pod generation", p.domain, generation, nonce)
 	return fmt.Sprintf("%d %x", generation, mac.Sum(nil)), err
 }

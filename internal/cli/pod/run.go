@@ -88,8 +88,8 @@ func (s *supervisor) run(ctx context.Context) error {
 	return nil
 }
 
-// waitWhile waits until obstacle returns "", which means that the member may start. Meanwhile it responds to the Kubernetes probes:
-// the pod is live, but not ready.
+// waitWhile waits as long as the callback returns a reason why the member cannot start. Meanwhile, the Kubernetes probes see the pod as
+// live, but not ready.
 func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Context) string) {
 	stop, _ := serve(probePort, func(w http.ResponseWriter, r *http.Request) { // without the port, Kubernetes restarts the container
 		if r.URL.Path != "/livez" {

@@ -203,8 +203,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// Overwrite the old profile only if it is for the same cluster. A restore changes the cluster ID, so browser logins may also match
-	// by cluster name and CA.
+	// Overwrite the old profile only if it is for the same cluster. For logins through a browser, the same cluster name and CA are
+	// enough, because a restore changes the cluster ID.
 	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
 		old.Cluster == p.Cluster {
 		return old, err
@@ -213,8 +213,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 		"choose another name with --profile, or remove the old profile with 'concord profile rm "+output.ShellQuote(p.Name)+"'")
 }
 
-// confirmCredentials asks the user for confirmation before the profile p replaces a saved profile with different credentials. The saved
-// profile can contain the only copy of a token. If the cluster rejects that token, nothing is lost, and the user is not asked.
+// confirmCredentials asks the user before the credentials in a saved profile are overwritten. The profile may hold the only copy of a
+// token.
 func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile, yes bool) error {
 	if old.Token == p.Token && old.User == p.User && (old.Cert == p.Cert || p.Token+p.User != "") || old.Token+old.User+old.Cert == "" {
 		return nil
@@ -232,6 +232,7 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 	}
 	switch {
 	case !valid:
+		// Losing an invalid token does no harm, so do not ask.
 		fmt.Fprintf(env.Err, "The %s of the profile %s is no longer valid, and is replaced.\n", caller, p.Name)
 		return nil
 	case !yes && !env.Interactive():

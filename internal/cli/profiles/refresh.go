@@ -128,8 +128,7 @@ func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]clien
 
 func advertisedAddrs(cfg client.Config, p *profile.Profile, members []client.MemberStatus) (advertised []string) {
 	scheme := ""
-	// A profile that uses the system's CA certificates may have no TLS settings. Only "https://" in its addresses then enables TLS, so
-	// the new addresses need this prefix too.
+	// Keep the prefix "https://". In a profile without TLS settings, it is the only thing that turns TLS on.
 	if cfg.LoadTLS == nil && strings.HasPrefix(p.Endpoints[0], "https://") {
 		scheme = "https://"
 	}

@@ -93,8 +93,8 @@ func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	return err == nil
 }
 
-// endReplacedLogin ends the browser login in the profile old, which the profile p has overwritten. Exported copies of that login would
-// otherwise remain valid after 'concord logout'. The parameter old can be nil.
+// endReplacedLogin logs out the browser session of an overwritten profile, which may be nil. A later 'concord logout' ends only the new
+// session, so copies of the old token would stay valid.
 func endReplacedLogin(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile) {
 	if old == nil || !fromBrowser(old) || old.Token == p.Token {
 		return

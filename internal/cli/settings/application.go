@@ -83,13 +83,13 @@ func (a *application) after(enableAuth daemon.Task, node *concord.Node) daemon.T
 	}
 }
 
-// run calls the application's Main function, and then stops the member if it is still running. It saves the error of Main, unless that
-// error only reports the end of the member or of ctx.
+// run calls the application's Main function, and then stops the member.
 func (a *application) run(ctx context.Context, node *concord.Node) {
 	err := a.Main(ctx, node)
 	ended := hasEnded(ctx, node)
 	reportsCancellation := ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)))
 	reportsEnd := ended && (errors.Is(err, kv.ErrClosed) || errors.Is(err, kv.ErrUnavailable))
+	// An error that only reports the shutdown is not a failure of the application.
 	if !reportsCancellation && !reportsEnd {
 		a.err = err
 	}

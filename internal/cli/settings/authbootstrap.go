@@ -97,8 +97,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Test the root token instead of trusting the result of Bootstrap. An earlier call may have installed the token, although its
-	// response was lost.
+	// Check whether the root token works. The result of Bootstrap is not enough: an earlier call whose response was lost may already
+	// have installed the token.
 	_, unknown := f.node.TokenCaller(ctx, id)
 	switch {
 	case unknown == nil && path == f.generatedFile:

@@ -125,8 +125,8 @@ func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	return addrs
 }
 
-// reachesNetwork reports whether addrs contains a non-loopback address. If not, the network may not be up yet. Do not configure the
-// member with such addresses: it would keep them even after the network is up.
+// reachesNetwork reports whether addrs contains a non-loopback address. Check this before advertising addrs. A member that starts
+// before the network is up would otherwise be stuck with loopback addresses.
 func reachesNetwork(addrs []string) bool {
 	return slices.ContainsFunc(addrs, func(addr string) bool {
 		host, _, _ := net.SplitHostPort(addr)

@@ -19,9 +19,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
-// findMember selects the name and the data directory of the member if neither --name nor --data-dir
-// is set. It searches the subdirectories of s.DataDir. It finds existing data even if the host name
-// has changed, or if another cluster now uses the ports of the member.
+// findMember selects the member's name and data directory if neither --name nor --data-dir is set. It looks for existing data below
+// s.DataDir, so that a member keeps its data when its host name or ports change.
 func (s *Member) findMember(log *slog.Logger) error {
 	if !s.Cluster.findMember {
 		return s.findPortsOfNamedMember()
@@ -35,8 +34,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 		return err
 	}
 	isRemoved := func(m backup.FoundMember) bool { return m.Removed }
-	// With --leave-on-stop, every stopped member is marked as removed. It must still reuse its directory, because with an empty one it
-	// could form a second cluster.
+	// Skip the directories of removed members, except with --leave-on-stop, where every stop removes the member. Restarting that member
+	// with an empty directory could form a second cluster.
 	if !s.Cluster.LeaveOnStop {
 		members = slices.DeleteFunc(members, isRemoved)
 	}
@@ -66,8 +65,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 	return nil
 }
 
-// checkStrayData returns an error if the member would start with an empty default directory, although a nearby directory contains data that
-// is probably meant for it, such as a restored backup. The member would otherwise ignore that data and form an empty cluster.
+// checkStrayData keeps a member from starting empty by mistake. It returns an error if the member's data, such as a restored backup,
+// seems to be in a directory near the default one.
 func (s *Member) checkStrayData() error {
 	if s.dataBase == "" {
 		return nil

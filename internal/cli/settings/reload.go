@@ -9,9 +9,10 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// configuredLogLevel returns a function that reads the log level from the settings file at path
-// again. If the level is set on the command line or in the environment, the function returns that
-// level. Call configuredLogLevel before loadSettings, which changes flags.
+// configuredLogLevel returns a function that rereads the log level. The command line and the environment take precedence over the
+// settings file.
+//
+// Call it before loadSettings, which modifies the flag set.
 func configuredLogLevel(flags *pflag.FlagSet, path string) func() (string, error) {
 	if f := flags.Lookup("log-level"); f.Changed {
 		level := f.Value.String()
@@ -25,14 +26,13 @@ func configuredLogLevel(flags *pflag.FlagSet, path string) func() (string, error
 	}
 }
 
-// reload sets level to the configured log level. It also validates the certificate files and the
-// cluster secret, so that the operator sees errors immediately. It does not apply them: the member
-// loads these files automatically when they change.
+// reload applies the configured log level, and validates the certificate files and the cluster secret.
 func (s *Member) reload(level *slog.LevelVar) error {
 	text, err := s.Log.configured()
 	if err == nil && level.UnmarshalText([]byte(text)) != nil {
 		err = fmt.Errorf("invalid value %q for log-level: must be debug, info, warn or error", text)
 	}
+	// The member reloads the certificates and the secret by itself. Read them here only to show errors to the operator at once.
 	quiet := slog.New(slog.DiscardHandler)
 	_, clients := s.TLS.server(quiet, s.certificateHosts())
 	_, peers := s.TLS.peers(quiet)

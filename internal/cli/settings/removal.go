@@ -8,13 +8,10 @@ import (
 	"github.com/concord-kv/concord/internal/cli/daemon"
 )
 
-// waitAfterRemoval implements --wait-after-removal. If the member has left its cluster or was
-// removed, waitAfterRemoval responds to health checks until ctx ends. Otherwise it returns runErr,
-// the error with which the member has stopped.
-//
-// The process waits because Kubernetes restarts every container of a StatefulSet that exits. After
-// the restart, a removed member would join the cluster again.
+// waitAfterRemoval implements --wait-after-removal: it keeps the process of a removed member alive until ctx ends. If the process
+// exited, Kubernetes would restart it, and the member would join the cluster again.
 func (p *memberProcess) waitAfterRemoval(ctx context.Context, s Member, runErr error) error {
+	// A member that has left the cluster on its own stops without an error.
 	removed := runErr == nil || errors.Is(runErr, concord.ErrRemoved)
 	if !s.Cluster.WaitAfterRemoval || !removed || ctx.Err() != nil {
 		return runErr

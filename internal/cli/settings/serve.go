@@ -86,9 +86,8 @@ type memberProcess struct {
 	app     *application // nil unless the member is embedded
 }
 
-// run runs a member until ctx ends or the member fails. If the result again is true, the caller
-// must repeat the call. The next call selects another data directory, or joins the cluster as a new
-// member.
+// run runs a member until ctx ends or the member fails. It returns true if the caller must start over, with another data directory or
+// as a new member.
 func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err error) {
 	if err := s.findMember(p.log); err != nil {
 		return false, err

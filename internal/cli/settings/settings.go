@@ -133,10 +133,8 @@ func findSetting(name string, values map[string]string, path string) (value, sou
 	return "", ""
 }
 
-// CheckLiteral returns an error if the value of a setting contains shell syntax, such as quotes or
-// ~. These characters remain in the value if no shell has processed it, for example in a Docker
-// environment file. A value that is the name of an existing file is always accepted. The parameter
-// source describes where the value is set.
+// CheckLiteral rejects a setting's value that contains unprocessed shell syntax, such as quotes or ~. This mistake is common in Docker
+// environment files. The second argument says where the value was set.
 func CheckLiteral(value, source string) error {
 	first, size := utf8.DecodeRuneInString(value)
 	last, _ := utf8.DecodeLastRuneInString(value[size:])
@@ -170,10 +168,11 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 	return clierr.Usage(errors.New(text), hint)
 }
 
-// otherVariables matches the CONCORD_ environment variables that are allowed although they are not settings. CONCORD_CLIENT_TLS_* is
-// reserved for clients. Kubernetes sets the others for a Service named concord; see kubernetes.io, "Service", environment variables.
+// otherVariables matches the CONCORD_ environment variables that are allowed although they are not settings.
 var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
+	// This prefix is reserved for clients.
 	`CLIENT_TLS_[A-Z_]+`,
+	// Kubernetes sets the following variables for a Service named concord; see kubernetes.io, "Service", environment variables.
 	`([A-Z0-9_]+_)?SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?`,
 	`([A-Z0-9_]+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?`,
 }, "|") + `)$`)

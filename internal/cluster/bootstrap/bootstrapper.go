@@ -198,8 +198,8 @@ func (b *Bootstrapper) WatchDuplicates(ctx context.Context) error {
 	return nil
 }
 
-// runQueries starts a goroutine with query() for each current and future target. When wait() returns, it cancels the goroutines and
-// waits for them to end.
+// runQueries calls query() in a separate goroutine for each target, including targets that are added later. It stops these goroutines
+// when wait() returns.
 func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context), query func(context.Context, *target)) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -218,8 +218,7 @@ func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context
 	wg.Wait()
 }
 
-// announceResult notifies all members that the cluster is formed, which at first only the proposer of the cluster knows. A member that
-// misses the notification learns the result from its own next query.
+// announceResult tells the other members that the cluster is formed. A member that misses the message finds out with its next query.
 func (b *Bootstrapper) announceResult(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*b.cfg.Interval)
 	defer cancel()

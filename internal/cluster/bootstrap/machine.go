@@ -28,8 +28,8 @@ type Settings struct {
 	ClientAddrs []string
 	// Keep is true if an operator has decided that this process keeps its data if a second cluster with the same name is found.
 	Keep bool
-	// Lineage contains the current ID and all previous IDs of the cluster. A cluster that shares one of them has split off from this
-	// one. Splits are detected elsewhere, so it is not reported as a [DuplicateCluster].
+	// Lineage contains the current ID and all previous IDs of the cluster. A cluster that shares one of these IDs is not reported as a
+	// [DuplicateCluster], because other code detects clusters that have split.
 	Lineage []uint64
 	// History is true if this process wants a new cluster to record the history of its key changes; see [Proposal.History].
 	History bool
@@ -103,9 +103,8 @@ func (s *Settings) check() error {
 	return nil
 }
 
-// ClusterExistsError reports that the cluster was already formed without this process. If the
-// cluster has a member with the name of this process, the process can join as that member.
-// Otherwise it can join as a new member.
+// ClusterExistsError reports that the cluster was already formed without this process. The process can still join it, either as the
+// existing member with its name or as a new member.
 type ClusterExistsError struct {
 	// Name is the name of one process in the cluster that was already formed. Cluster is the ID of that cluster.
 	Name    string
@@ -123,12 +122,14 @@ func (e *ClusterExistsError) Error() string {
 // DuplicateCluster describes a second cluster that has the same name as this one. It can result from restoring a backup on several
 // machines. It can also result from starting too many processes: with [Settings].Expect 3, six processes can form two clusters.
 type DuplicateCluster struct {
-	// The fields Cluster and Addrs describe this process: its cluster ID and its peer addresses. The fields Other (a cluster ID), Name
-	// and OtherAddrs describe a process in the second cluster.
+	// Cluster is the ID of our cluster, and Other is the ID of the second cluster.
 	Cluster, Other uint64
-	Name           string
-	Addrs          []string
-	OtherAddrs     []string
+	// Name is the name of a process in the second cluster.
+	Name string
+	// Addrs are our own peer addresses.
+	Addrs []string
+	// OtherAddrs are the peer addresses of the process in the second cluster.
+	OtherAddrs []string
 	// OtherKeep is true if an operator has chosen to resolve the conflict by keeping the data of the cluster with the ID Other.
 	OtherKeep bool
 }
@@ -145,8 +146,8 @@ type Input struct {
 	IsResponse bool
 	// Target is the name under which [Settings].Peers lists the process that has responded. It is empty if Peers is not configured.
 	Target string
-	// Delayed is true if this process was suspended or a query has timed out. The process may then have missed an existing cluster, so
-	// it restarts its search, at most maxDelays times.
+	// Delayed is true if this process was suspended or a query has timed out. It restarts the search for an existing cluster, which may
+	// have been missed; see maxDelays.
 	Delayed bool
 	// SeedsPending is true while a query to a seed address is in progress. It delays forming a one-member cluster, because a slow seed
 	// may belong to an existing cluster.
@@ -185,8 +186,8 @@ type Machine struct {
 	startedAt, proposedAt, enoughSince time.Duration
 	// proposerSeenAt is the last time at which this process had a sign of life from the process whose proposal it has accepted.
 	proposerSeenAt time.Duration
-	// The first field is true once Step has been called. The second is true while this process is free to propose a cluster and has
-	// enough peers for one.
+	// The flag "started" is set by the first call of Step. The flag "enough" is true while this process could propose a cluster with
+	// the peers that it has found.
 	started, enough bool
 	// delays counts the restarts of the search for an existing cluster, and delayedAt is the time of the last one. The search restarts
 	// if it may have missed a cluster; see [Input.Delayed].
@@ -228,8 +229,7 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 // times out; see [Input.Delayed]. Without a limit, one unreachable address would block the bootstrap forever.
 const maxDelays = 3
 
-// anyCluster is a placeholder for the cluster ID in [Status].Joins. The process is still searching for a cluster to join, and must not
-// form a new one ([Settings].JoinOnly).
+// anyCluster is the value of [Status].Joins while a process with [Settings].JoinOnly is still looking for a cluster to join.
 const anyCluster = 1<<64 - 1
 
 // Status returns this process's state in the bootstrap protocol. The process sends it to its peers, both in queries and in responses.

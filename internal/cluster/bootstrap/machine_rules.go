@@ -198,8 +198,8 @@ func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// After withdrawing from a proposal, do not believe its proposer that the cluster was formed. All others may have withdrawn too,
-	// which would leave the proposer as the only member.
+	// If we have withdrawn from the proposed cluster, a member other than its proposer must confirm that it was formed. The proposer
+	// could be alone in it, because everyone else may have withdrawn too.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }
@@ -287,8 +287,7 @@ const (
 	voteNo
 )
 
-// voteOf reports whether the member x has accepted the cluster p that this process has proposed. The result is voteYes, voteNo or
-// votePending.
+// voteOf returns a member's vote on the new cluster that this process has proposed.
 func (m *Machine) voteOf(p *Proposal, x *Member) vote {
 	o := m.findMember(x)
 	timedOut := m.now-m.proposedAt > m.settings.Lost

@@ -16,8 +16,8 @@ type Member struct {
 	// PeerAddrs and ClientAddrs are the addresses for members and for clients.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Placeholder is true if this member did not respond when the cluster was proposed. The proposer has generated an ID for it. A
-	// process that later joins with this member's name receives that ID.
+	// Placeholder is true if this member was unreachable when the cluster was proposed. An ID is reserved for it, which it receives
+	// when it joins under this name.
 	Placeholder bool `json:"placeholder,omitempty"`
 }
 
@@ -114,8 +114,7 @@ func (r *Record) isFormedIn(cluster uint64) bool {
 	return r.Phase == Formed && r.Proposal.Cluster == cluster
 }
 
-// newerThan reports whether r is newer than its version with the sequence number seq. A Record in the final phase, Formed, always
-// counts as newer.
+// newerThan reports whether the record has changed since it had the sequence number seq. It is always true in the final phase, Formed.
 func (r *Record) newerThan(seq uint64) bool { return r.Seq > seq || r.Phase == Formed }
 
 // Status is the only message of the bootstrap protocol. It contains the state of the sender.

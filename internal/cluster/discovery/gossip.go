@@ -225,11 +225,10 @@ func (g *gossip) reachableAddrs(port int) ([]netip.AddrPort, error) {
 	return out, nil
 }
 
-// config returns the memberlist configuration for a local network. The node name consists of the
-// process ID and a random number. With a fixed name, this process could not change its address,
-// because memberlist does not accept a new address for a name that is in use.
+// config returns the memberlist configuration for a local network.
 func (g *gossip) config(id uint64, addr netip.AddrPort, transport *boundedTransport) *memberlist.Config {
 	cfg := memberlist.DefaultLANConfig()
+	// The random suffix lets this process rejoin with a new address. memberlist rejects a new address for a name that is in use.
 	cfg.Name = fmt.Sprintf("%016x-%08x", id, rand.Uint32())
 	cfg.Keyring = g.keys // shared by all sessions, updated by SetGossipKeys
 	cfg.Transport = transport
@@ -263,7 +262,7 @@ func (l debugWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// addrCheckIsDue reports whether maintain must check the gossip address again. since is the time since the last check.
+// addrCheckIsDue reports whether it is time to check the gossip address again, given the time since the last check.
 func (g *gossip) addrCheckIsDue(since time.Duration) bool {
 	if since >= addrCheckInterval {
 		return true

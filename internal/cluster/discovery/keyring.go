@@ -50,14 +50,15 @@ func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	if err := ring.UseKey(keys[0]); err != nil {
 		return err
 	}
-	// Remove keys only from the end, even if some must then be added again. To remove any other key, memberlist shifts a slice that
-	// other goroutines may be reading.
+	// Always remove the last key. Removing any other key is a data race: memberlist shifts a slice that other goroutines may be
+	// reading.
 	for slices.ContainsFunc(ring.GetKeys(), func(k []byte) bool { return !wanted(k) }) {
 		all := ring.GetKeys()
 		if err := ring.RemoveKey(all[len(all)-1]); err != nil {
 			return err
 		}
 	}
+	// Add back any wanted keys that the loop above had to remove.
 	for _, k := range keys {
 		if err := ring.AddKey(k); err != nil {
 			return err

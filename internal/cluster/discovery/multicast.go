@@ -22,12 +22,10 @@ const (
 	// lost.
 	startQueries       = 3
 	startQueryInterval = 150 * time.Millisecond
-	// These constants are the minimum times between replies to multicast queries. replyInterval is for senders with the cluster secret,
-	// and foreignReplyInterval for all others.
-	//
-	// Replies go to the whole multicast group, so one reply serves several queries. This also keeps an attacker from directing replies
-	// at another host with forged queries.
-	replyInterval        = 100 * time.Millisecond
+	// replyInterval is the minimum time between two replies to multicast queries. Replies go to the whole group, so one reply serves
+	// several queries, and a forged query cannot aim replies at a victim.
+	replyInterval = 100 * time.Millisecond
+	// foreignReplyInterval replaces replyInterval for queries from processes that lack the cluster secret.
 	foreignReplyInterval = time.Second
 	// interfaceCheckInterval is the minimum time between two searches for new network interfaces.
 	interfaceCheckInterval = time.Second
