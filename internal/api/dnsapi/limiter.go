@@ -17,15 +17,15 @@ const (
 	drop
 )
 
-// limiter limits the rate of responses to each client network. It uses token buckets, and a full
-// bucket allows as many responses as the rate permits in one second. The number of buckets is
-// fixed, so networks with the same hash share a bucket. Source: Vixie and Schryver, "DNS Response
-// Rate Limiting", ISC-TN-2012-1.
+// limiter limits the rate of DNS responses to each client network.
+//
+// Source: Vixie and Schryver, "DNS Response Rate Limiting", ISC-TN-2012-1.
 type limiter struct {
 	interval time.Duration // between two responses; 0 disables the limit
 	seed     maphash.Seed
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// Networks with the same hash share a token bucket. A full bucket holds one second's worth of responses.
 	buckets [4096]struct {
 		fullAt  time.Duration // the time at which the bucket is full again
 		slipped bool          // the last verdict above the limit was slip

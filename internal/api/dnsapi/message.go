@@ -94,8 +94,8 @@ type response struct {
 	name string
 	// aliases counts the CNAME records that the server has followed so far. They are the first records in Answer.
 	aliases int
-	// rfc2782 is true if the queried name has the form _NAME._TAG (RFC 2782). The server never answers such a name with a CNAME
-	// record, because resolvers would then return the SRV records of the CNAME's target.
+	// rfc2782 is true if the queried name looks like _web._tcp (RFC 2782). Never answer such a query with a CNAME: resolvers would
+	// follow it and return another name's SRV records.
 	rfc2782 bool
 	// currentOnly means that the client prefers an error to records that can be outdated.
 	currentOnly bool

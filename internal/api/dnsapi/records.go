@@ -16,13 +16,13 @@ func (r *response) refuse() {
 	r.explain(dns.ExtendedErrorCodeNotAuthoritative, "")
 }
 
-// finish completes an authoritative response. A response without an answer for r.name contains the SOA
-// record of the zone, from which resolvers take the negative TTL (RFC 2308).
+// finish completes an authoritative DNS response.
 func (r *response) finish(zone, domain string) {
 	r.Authoritative = true
 	if len(r.Answer) > r.aliases || r.Truncated {
 		return
 	}
+	// There is no answer. Add the zone's SOA record, which tells resolvers how long to cache that fact (RFC 2308).
 	if soa := r.soa(zone, domain); r.reserve(dns.Len(soa)) {
 		r.Ns = []dns.RR{soa}
 	} else {
@@ -75,8 +75,7 @@ func (r *response) addAlias(target string) {
 	r.addAnswer(record)
 }
 
-// newAlias returns the target of the CNAME record that was added for r.name, so that the server can follow the alias. It returns ""
-// if there is no such record, or if the question has the type CNAME or ANY.
+// newAlias returns the CNAME target that the server should look up next, or "" if there is none to follow.
 func (r *response) newAlias() string {
 	if qtype := r.Question[0].Qtype; len(r.Answer) == r.aliases || qtype == dns.TypeCNAME || qtype == dns.TypeANY {
 		return ""

@@ -14,9 +14,11 @@ import (
 // A member without a leader may have stale records. It cannot tell whether it is partitioned, or whether the whole cluster has no
 // leader. So it still answers DNS queries, but late. Resolvers then prefer a member with current records, if there is one.
 const (
-	// staleDelay is how long a member without a leader delays its DNS responses, so that resolvers prefer other members. dnsmasq and
-	// HAProxy use the first response. Unbound avoids a server only if it is 400 ms slower than the fastest one. The delay must stay
-	// below one second, the timeout of many clients.
+	// staleDelay is how long a member without a leader delays its DNS responses, so that resolvers prefer other members. The value
+	// suits common clients:
+	//   - dnsmasq and HAProxy take the first response, so any delay works.
+	//   - Unbound avoids a server that is 400 ms slower than the fastest.
+	//   - Many clients time out after one second.
 	staleDelay = 700 * time.Millisecond
 	// maxDelayed is the maximum number of queries whose responses are delayed at the same time. To limit its memory use, the server
 	// drops further queries.
@@ -24,10 +26,10 @@ const (
 	staleText  = "the member has no leader"
 )
 
-// CurrentOnlyOption lets a DNS client ask for an immediate error if this member has no leader. Normally, such a member answers UDP
-// queries late, so that other members can answer first. CoreDNS needs the option, because it would wait for the late answer.
+// CurrentOnlyOption is an EDNS0 option with which a DNS client says: "If you have no leader, fail at once." Without it, CoreDNS would
+// wait for the member's delayed answer; see [staleDelay].
 //
-// The value is an EDNS0 option code for local use (RFC 6891, section 9).
+// The code is from the range for local use (RFC 6891, section 9).
 const CurrentOnlyOption = 65100
 
 func wantsCurrentOnly(opt *dns.OPT, via delivery) bool {

@@ -62,8 +62,8 @@ func (u *udpSocket) write(response, control []byte, client netip.AddrPort) {
 	_, _ = u.conn.WriteToUDPAddrPort(response, client) // the client repeats its query
 }
 
-// sourceMessage returns a socket control message that sets the source address of a response. It
-// uses the address at which the query arrived, which it reads from the argument control.
+// sourceMessage returns the socket control message that sends a response from the address at which the query arrived. Pass the query's
+// control message.
 func sourceMessage(control []byte) []byte {
 	var v4 ipv4.ControlMessage
 	var v6 ipv6.ControlMessage

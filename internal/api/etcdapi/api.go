@@ -129,8 +129,7 @@ func (a *API) Register(s grpc.ServiceRegistrar) {
 	a.registerLockAndElection(s)
 }
 
-// header converts h to etcd's response header. The argument wanted says whether the client has requested Concord's extension fields; only
-// then does the header contain them.
+// header converts h to etcd's response header. Pass true to include Concord's extension fields.
 func (a *API) header(h kv.Header, wanted bool) *pb.ResponseHeader {
 	p := new(pb.ResponseHeader)
 	a.fillHeader(p, h, wanted)
@@ -146,8 +145,7 @@ func (a *API) fillHeader(p *pb.ResponseHeader, h kv.Header, wanted bool) {
 	}
 }
 
-// currentHeader returns the current revision and cluster time, for responses of calls
-// that do not access the store.
+// currentHeader returns a response header for calls that do not access the store.
 func (a *API) currentHeader() kv.Header {
 	s := a.cluster.Status()
 	return kv.Header{Revision: s.Revision, Time: s.Time}
@@ -194,10 +192,10 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 	}
 }
 
-// interruption returns the error with which a stream ends, normally err. It replaces "no leader" with a more precise error if this
-// member lacks memory or cannot write its log; see [kv.Status.Blocked].
+// interruption returns the error to send to a client whose stream has ended with err.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
+		// Report the real cause: this member lacks memory or cannot write its log.
 		return blockedStatus()
 	}
 	return err

@@ -44,9 +44,7 @@ func tooLarge(n int, limit int64) error {
 	})
 }
 
-// checkTxn validates a transaction. A transaction has three lists: the comparisons and the two
-// branches. Each list may have at most maxOps elements. For a nested transaction, the limit is
-// maxOps minus the length of the longest list of its parent.
+// checkTxn validates a transaction. maxOps limits the number of comparisons, and the number of operations in each branch.
 func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	most := max(len(r.Compare), len(r.Success), len(r.Failure))
 	if most > maxOps {
@@ -63,6 +61,7 @@ func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	}
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
 		for _, op := range ops {
+			// A nested transaction may use only the part of the limit that its parent has left over.
 			if err := checkOp(op, maxOps-most); err != nil {
 				return err
 			}

@@ -85,8 +85,8 @@ func OriginOf(ctx context.Context) gate.Origin {
 	if !ok || p.Addr == nil {
 		return gate.Origin{}
 	}
-	// A call comes from the JSON gateway only if its connection is in memory (bufconn) and has no ID. Any other call is plain gRPC.
-	// Testing for bufconn alone is not enough, because an application that embeds Concord can use bufconn too.
+	// Recognize the JSON gateway by its connection, which is in memory (bufconn) and has no ID. The ID matters because an application
+	// that embeds Concord can use bufconn too.
 	if id := gate.ConnOf(p.LocalAddr); id != 0 || p.Addr.Network() != GatewayNetwork {
 		return gate.Origin{Addr: p.Addr, Conn: id, Interface: gate.GRPC}
 	}

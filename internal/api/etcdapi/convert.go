@@ -39,11 +39,11 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 	return q
 }
 
-// limitsBeforeSort reports whether to imitate a quirk of etcd, which applies the limit before sorting for some requests. Pass true for
-// Concord's own clients, which are exempt.
+// limitsBeforeSort reports whether to apply the request's limit before sorting, as etcd does for some requests.
 //
 // Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
+	// Imitate this quirk only for etcd's clients, not for Concord's own.
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0
 }
@@ -180,12 +180,12 @@ func fromKV(p *mvccpb.KeyValue, k *kv.KeyValue, wanted bool) *mvccpb.KeyValue {
 	return p
 }
 
-// fromKVs converts kvs to etcd's messages. If the argument wanted is true, it includes Concord's extension fields. It makes two
-// allocations for any number of keys.
+// fromKVs converts key-value pairs to etcd's messages. Pass true to include Concord's extension fields.
 func fromKVs(kvs []kv.KeyValue, wanted bool) []*mvccpb.KeyValue {
 	if len(kvs) == 0 {
 		return nil
 	}
+	// Allocate all messages at once, instead of one per key.
 	block, out := make([]mvccpb.KeyValue, len(kvs)), make([]*mvccpb.KeyValue, len(kvs))
 	for i := range kvs {
 		out[i] = fromKV(&block[i], &kvs[i], wanted)

@@ -36,10 +36,10 @@ func writeFields(request proto.Message) (x *extension.WriteRequest, id kv.Reques
 	return x, id, nil
 }
 
-// ttlOf returns the TTL of the request x. A very large TTL would overflow a time.Duration, so ttlOf
-// replaces any TTL above [kv.MaxTTL] with kv.MaxTTL plus 1 ms. The store rejects that value.
+// ttlOf returns the TTL of a write request.
 func ttlOf(x *extension.WriteRequest) time.Duration {
 	if x.GetTtlMs() > uint64(kv.MaxTTL/time.Millisecond) {
+		// A huge TTL could overflow a time.Duration. Return one that is just large enough for the store to reject.
 		return kv.MaxTTL + time.Millisecond
 	}
 	return time.Duration(x.GetTtlMs()) * time.Millisecond

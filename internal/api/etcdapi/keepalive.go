@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Each renewal waits for a quorum, so sequential renewals would be slow for clients with many leases. A stream renews
-// up to streamRenewals leases concurrently. All streams together use at most maxRenewals goroutines for this.
+// Leases are renewed concurrently, because each renewal waits for a quorum. streamRenewals limits the concurrent renewals of one
+// stream. maxRenewals limits the renewing goroutines of all streams together.
 const streamRenewals, maxRenewals = 256, 1024
 
 // LeaseKeepAlive renews the leases that the client sends on the stream.

@@ -12,8 +12,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A read that returns at least largeResult bytes must acquire the semaphore API.largeReads. If it also returns at least manyKeys keys,
-// it keeps the semaphore until its response is encoded.
+// These thresholds decide how a read uses the semaphore API.largeReads:
+//   - With at least largeResult bytes, it needs a slot.
+//   - If it also has at least manyKeys keys, it keeps the slot while its response is encoded.
 const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")

@@ -14,8 +14,7 @@ const (
 	// renewalPeriod is the time window for counting the connections that renew leases. A connection is remembered for at least this
 	// long after a renewal.
 	renewalPeriod = time.Second
-	// minRenewingConns is the threshold for batching lease renewals. Renewals are delayed and batched only if at least this many
-	// connections have renewed a lease in the previous renewalPeriod.
+	// minRenewingConns is how many connections must renew leases within one renewalPeriod before the member starts to batch renewals.
 	minRenewingConns = 40
 )
 

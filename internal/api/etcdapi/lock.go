@@ -204,7 +204,8 @@ func (a *API) release(ctx context.Context, c *candidate) {
 		_, _ = a.resign(ctx, c.key, c.created) // if this fails, the lease expires
 		return
 	}
-	// Keep the key if it is first in the queue. The client may have retried, and may now hold the lock with this key.
+	// Do not delete the key if it now holds the lock. The client may have retried with the same key, and been told that it has the
+	// lock.
 	noOlderKey := kv.Compare{
 		Key: c.prefix, End: kv.Prefix(c.prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(c.created - 1),
 	}

@@ -14,12 +14,7 @@ import (
 // halves until a response has about maxChunk bytes.
 const firstChunk = 10
 
-// RangeStream sends a range in chunks. All chunks are read at the same revision. Only the last
-// chunk sets the fields "header", "more" and "count".
-//
-// If the request has a sort target but no sort order, RangeStream sends all keys in one chunk, in
-// ascending order. This differs from etcd, which sorts each chunk separately and can omit or repeat
-// keys.
+// RangeStream sends a range in chunks, all read at the same revision. Only the last chunk sets the fields "header", "more" and "count".
 func (s *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
 	if err := checkRangeStream(r); err != nil {
 		return err
@@ -28,6 +23,8 @@ func (s *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	if err != nil {
 		return err
 	}
+	// Answer these requests with a single chunk. For sorted results, this differs from etcd, which sorts each chunk separately and can
+	// omit or repeat keys.
 	if r.CountOnly || r.SortTarget != pb.RangeRequest_KEY || x.GetWhere() != "" {
 		resp, err := s.Range(stream.Context(), r)
 		if err != nil {

@@ -39,8 +39,8 @@ func (s *maintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenanc
 	if s.caps.Image == nil {
 		return rpctypes.ErrGRPCNotCapable
 	}
-	// A member that rejects reads because its data may be wrong must not send a snapshot either. The following read tests whether
-	// the member rejects reads. Permission errors are ignored, so the caller needs no permission for the key.
+	// Do not send a snapshot if this member's data may be wrong. Such a member rejects reads, so try one. A permission error does not
+	// matter here.
 	_, err = s.store.Range(stream.Context(), kv.Range{Key: []byte{0}, CountOnly: true, Level: kv.Eventual})
 	if kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrCorrupt) {
 		return toStatus(err)

@@ -26,10 +26,10 @@ type watchServer struct {
 	pb.UnsafeWatchServer
 }
 
-// watchStream serves all watches of one gRPC stream. The store passes events to a callback of each
-// watch, and the callback sends them. An idle watch therefore needs no goroutine. If the client
-// does not read, the callbacks block in Send. The watches need no event queues, because the store
-// retains the history.
+// watchStream serves all watches of one gRPC stream.
+//
+// The store delivers events through callbacks, so an idle watch needs no goroutine. A slow client blocks the callbacks, and its unsent
+// events stay in the store's history.
 type watchStream struct {
 	api       *API
 	stream    pb.Watch_WatchServer
@@ -245,10 +245,9 @@ func (ws *watchStream) request(r *pb.WatchCreateRequest, w *watch) kv.WatchReque
 	return req
 }
 
-// assignID gives the watch a unique ID and adds it to the stream. It returns false if it has rejected the watch as invalid. The caller
-// holds mu.
+// assignID gives the watch a unique ID and adds it to the stream. It rejects an invalid watch and returns false. The caller holds mu.
 //
-// Let the store accept the watch first, so that permission errors are reported before other errors.
+// Call it after the store has checked the watch's permissions, so that a permission error takes precedence.
 func (ws *watchStream) assignID(w *watch) bool {
 	if w.empty {
 		ws.signalCreateDone()
@@ -350,8 +349,8 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	return out
 }
 
-// deliverEvents sends events to the watch w, and returns false if w has ended. Pass all unsent events up to the given revision. The
-// caller holds mu.
+// deliverEvents sends events to the client, and returns false if the watch has ended. The events must be complete up to the given
+// revision. The caller holds mu.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)
@@ -384,11 +383,10 @@ func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv
 func (ws *watchStream) isActive(w *watch) bool { return !ws.closed && ws.watches[w.id] == w }
 
 // sendCreated confirms to the client that the watch w was created. The caller holds mu.
-//
-// If w has no start revision, the response must carry exactly the revision at which w was created. The reason is that a reconnecting
-// client resumes the watch after the revision in this response.
 func (ws *watchStream) sendCreated(w *watch, at kv.Revision) {
 	w.created = true
+	// A watch without a start revision must report exactly the revision at which it was created. The client resumes from there if it
+	// reconnects.
 	if w.start != 0 {
 		at = max(at, ws.api.currentHeader().Revision)
 	}
@@ -413,14 +411,14 @@ func (ws *watchStream) remove(id int64) {
 	ws.finishProgress()
 }
 
-// fail tells the client that the watch w has ended with err. A temporary error ends the whole stream, so that the client reconnects.
-// Clients would not retry if only the watch were canceled.
+// fail tells the client that the watch w has ended with err.
 func (ws *watchStream) fail(w *watch, err error) {
 	// Record the error with [gate.CallerLimits.Failed]. Skip errors with the code ResourceExhausted, because CallerLimits has already
 	// counted them when it rejected the watch.
 	if err != nil && kv.CodeOf(err) != kv.ResourceExhausted {
 		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
 	}
+	// After a temporary error, end the whole stream so that the client reconnects. Clients do not retry a canceled watch.
 	if kv.CodeOf(err) == kv.Unavailable {
 		ws.cancel(toStatus(err))
 		return
@@ -464,8 +462,8 @@ func (ws *watchStream) fail(w *watch, err error) {
 
 // drop removes the watch w from the stream. The caller holds mu.
 //
-// Send the cancel response for w before calling finishProgress. If a progress response came first, the client would assume that it has
-// received all events of w.
+// The caller must tell the client that w is canceled before it sends any progress response. Otherwise the client would think that w is
+// up to date.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
 	// The store ends a watch only when the watch's callback returns false. Request progress to make the store run that callback.

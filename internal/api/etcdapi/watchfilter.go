@@ -63,9 +63,8 @@ func (f *filteredWatch) Take(b kv.WatchBatch, err error) (more bool) {
 // Admit implements [watch.Admit] by passing the call on to f.to, without any filtering.
 func (f *filteredWatch) Admit(from, to kv.Revision) kv.Revision { return f.to.Admit(from, to) }
 
-// notificationDue reports whether the filtered watch must send a progress notification itself. The
-// store sends notifications only to watches that receive no events. If the filter discards all
-// events, the client would otherwise receive nothing.
+// notificationDue reports whether it is time to send a progress notification. The store does not always know: a watch looks busy to the
+// store even if the filter discards all its events.
 func (f *filteredWatch) notificationDue() bool {
 	return f.to.notify && time.Since(f.notified) >= f.to.stream.api.opts.Progress
 }

@@ -35,15 +35,14 @@ type watchMemory struct {
 
 func (m *watchMemory) init(limits gate.StreamMemory) { m.limits, m.reserve = limits, m.reserveEvents }
 
-// reserveEvents implements [kv.WatchRequest.Reserve]. gRPC's Send only puts a response into a
-// queue, where the response still uses memory. The returned function therefore releases the
-// reservation only after the response has left that queue.
+// reserveEvents reserves memory for watch events, and returns a function that releases it. It implements [kv.WatchRequest.Reserve].
 func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), error) {
 	release, err := m.limits.ReserveEvents(ctx, bytes)
 	if err != nil {
 		return nil, err
 	}
 	return func() {
+		// gRPC's Send only queues a response. Keep the memory reserved until the response has left that queue.
 		if delivered := m.delivered.Load(); delivered != nil && (*delivered).Err() == nil {
 			context.AfterFunc(*delivered, release)
 		} else {
@@ -65,14 +64,13 @@ func (ws *watchStream) sendLarge(r *pb.WatchResponse) {
 	}
 }
 
-// lockForWatch locks mu for the goroutine of a watch. If the client does not read its responses,
-// every watch that has events waits here. If the waiting watches use too much memory, lockForWatch
-// ends the stream.
+// lockForWatch locks mu on behalf of a watch that wants to send.
 func (ws *watchStream) lockForWatch() {
 	if ws.mu.TryLock() {
 		return
 	}
 	defer ws.memory.blocked.Add(-1)
+	// If the client stops reading, watches pile up here. End the stream once they use too much memory.
 	if ws.memory.blocked.Add(1)%blockedBatch == 0 {
 		if remove, err := ws.memory.limits.Add(blockedBatch * blockedWatchBytes); err != nil {
 			ws.cancel(toStatus(kv.ErrSlowReader))

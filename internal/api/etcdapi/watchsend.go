@@ -67,8 +67,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether it is too early to send w a progress notification for the given revision. etcd sends none to a watch that
-// starts in the future. Concord's own clients always get one.
+// startsAfter reports whether the watch starts too far after the given revision to get a progress notification for it. This rule is
+// etcd's, so the result is always false for Concord's own clients.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to
@@ -98,12 +98,11 @@ func (ws *watchStream) finishProgress() {
 	}
 }
 
-// waitForProgress makes the events of revision rev wait for a pending progress response with a lower revision. Clients expect revisions
-// in ascending order.
-//
-// It returns false if the watch has ended. The caller holds mu.
+// waitForProgress blocks until the watch may send the events of revision rev. It returns false if the watch has ended. The caller holds
+// mu.
 func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	p := &ws.progress
+	// Clients expect revisions in ascending order, so a progress response for an older revision must be sent first.
 	for p.pending && rev > p.minRevision {
 		w.synced = rev - 1 // batches are complete and in order
 		ws.finishProgress()
@@ -123,8 +122,8 @@ func (w *watch) Admit(from, to kv.Revision) kv.Revision {
 	ws, p := w.stream, &w.stream.progress
 	ws.lockForWatch()
 	defer ws.mu.Unlock()
-	// Wait for a pending progress response now, before memory is reserved. Waiting later could deadlock: the response depends on other
-	// watches, which may need that memory.
+	// Wait for a pending progress response before the store reserves memory for this watch. Waiting while holding memory could
+	// deadlock: other watches may need that memory before the response can be sent.
 	if !ws.isActive(w) || !ws.waitForProgress(w, from) {
 		return to // the watch ends when it receives the events
 	}
@@ -175,8 +174,7 @@ const eventsField protowire.Number = 11
 func encodeEvent(e *kv.Event) []byte         { return marshalEvent(e, false) }
 func encodeExtendedEvent(e *kv.Event) []byte { return marshalEvent(e, true) }
 
-// marshalEvent encodes e as one element of the protobuf field WatchResponse.events. If wanted is true, it includes Concord's extension
-// fields.
+// marshalEvent encodes e as one element of the protobuf field WatchResponse.events. Pass true to include Concord's extension fields.
 func marshalEvent(e *kv.Event, wanted bool) []byte {
 	p := &mvccpb.Event{Kv: fromKV(new(mvccpb.KeyValue), &e.KV, wanted)}
 	if e.Type == kv.DeleteEvent {

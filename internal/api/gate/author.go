@@ -9,8 +9,7 @@ import (
 
 var interfaceNames = [...]string{GRPC: kv.InterfaceGRPC, Gateway: kv.InterfaceGateway, HTTP: kv.InterfaceHTTP}
 
-// Author takes the author information that a client has sent, and adds what the server knows: the API that was used and the client's IP
-// address.
+// Author completes the client's description of who makes a change. It adds the client's IP address and the API that the client used.
 func (from Origin) Author(stated kv.Author) kv.Author {
 	stated.Interface, stated.Address = interfaceNames[from.Interface], ipOf(from.Addr)
 	return stated

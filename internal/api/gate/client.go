@@ -76,9 +76,8 @@ func (a TextAddr) String() string { return string(a) }
 // ConnID identifies a client connection of a server. IDs start at 1 and are not used again.
 type ConnID uint64
 
-// ConnOf returns the ID of the connection with this local address, or 0. gRPC and net/http give a
-// handler the addresses of its connection, but not the connection. The local address of each client
-// connection therefore has a method ConnID.
+// ConnOf returns the connection ID that a local address carries, or 0. The ID travels in the address because gRPC and net/http do not
+// give handlers the connection itself.
 func ConnOf(local net.Addr) ConnID {
 	if a, ok := local.(interface{ ConnID() ConnID }); ok {
 		return a.ConnID()

@@ -48,8 +48,8 @@ func (g *Gate) User(ctx context.Context, c Credentials) (caller kv.Caller) {
 
 // caller returns the authenticated user of a request, or an anonymous caller.
 func (g *Gate) caller(ctx context.Context, c Credentials) (kv.Caller, error) {
-	// Read the auth revision before identifying the user. If a user or role changes between these two steps, the caller then carries an
-	// outdated auth revision, so the store rejects its request.
+	// Read the auth revision before identifying the user. If users or roles change in between, the store then sees an outdated revision
+	// and rejects the request.
 	auth := g.auth.Auth()
 	if !auth.Enabled {
 		if g.cfg.AuthRequired {

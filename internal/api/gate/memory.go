@@ -21,8 +21,8 @@ type ResultMemory struct {
 
 	needed, reserved int64
 	release          func() // nil if nothing is reserved
-	// holdsOther is true if the request has a second memory reservation, which Release does not free. Such a request must not wait for
-	// more memory. It could deadlock with itself, or with another request that also holds memory while it waits.
+	// holdsOther is true if the request also holds memory that Release does not free. The request must then not wait for more memory,
+	// because that could deadlock.
 	holdsOther bool
 }
 
@@ -32,13 +32,13 @@ func (g *Gate) ResultMemory(ctx context.Context, from Origin) ResultMemory {
 	return ResultMemory{limits: g.cfg.CallerLimits, ctx: ctx, from: from}
 }
 
-// Reserve reserves memory for a result; see [kv.Range.Reserve]. If none is free, it fails instead of waiting, because a waiting read
-// would keep the store from deleting old versions of keys. A transaction calls Reserve again each time its result grows.
+// Reserve reserves memory for a result; see [kv.Range.Reserve]. Call it again with the new total if the result grows.
 func (m *ResultMemory) Reserve(bytes int64) error {
 	m.needed = bytes
 	if bytes <= max(m.reserved, UnreservedBytes) {
 		return nil
 	}
+	// Do not wait for free memory. A waiting read would keep the store from deleting old versions of keys.
 	more, err := m.limits.ReserveResult(m.ctx, m.from, bytes-m.reserved, false)
 	if errors.Is(err, kv.ErrOverloaded) {
 		return errReserve
@@ -65,8 +65,8 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 		if err == nil {
 			return res, nil
 		}
-		// For a JSON gateway request, Release frees the memory only after the response is sent. Until then, waiting for more memory
-		// could deadlock.
+		// A request from the JSON gateway keeps its memory until the response is sent, even after Release. Record that, because a
+		// request that holds memory could deadlock if it waited for more.
 		if m.release != nil && m.from.Interface == Gateway {
 			m.holdsOther = true
 		}

@@ -21,8 +21,8 @@ type quotaStore struct {
 	gate *Gate
 	max  int64
 
-	// unchecked is the number of bytes that this member may write before it checks the quota again. Each check sets unchecked to
-	// only 1/8 of the remaining quota, because writes through other members use up the same quota.
+	// unchecked is how many bytes this member may write before it checks the quota again. It starts at only 1/8 of the free space,
+	// because other members accept writes too.
 	unchecked atomic.Int64
 }
 

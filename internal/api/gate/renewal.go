@@ -8,11 +8,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// IsCurrent reports whether the store accepts the auth revision of the caller in ctx. It returns
-// false for a caller with a certificate or a JSON Web Token, if users or roles have changed since
-// the caller was authenticated.
+// IsCurrent reports whether the store still accepts the auth revision of the caller in ctx. Each change of users or roles starts a new
+// auth revision.
 func (g *Gate) IsCurrent(ctx context.Context) bool {
 	c := kv.CallerOf(ctx)
+	// The auth revision matters only for callers with a certificate or a JSON Web Token.
 	if g.auth == nil || c == nil || c.Token != 0 || c.AuthRevision == 0 {
 		return true
 	}
@@ -28,8 +28,8 @@ func (g *Gate) Renewing(store kv.Store) kv.Store {
 	return &renewingStore{g, store}
 }
 
-// renew returns a context in which the caller's identity has the current auth revision, and true. It returns ctx and false if no update
-// is needed, or if the caller's credentials are no longer valid.
+// renew updates the caller in ctx to the current auth revision, if its credentials are still valid. It reports whether it has changed
+// anything.
 func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
 	if g.IsCurrent(ctx) {
 		return ctx, false
@@ -42,8 +42,8 @@ func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
 	return kv.WithCaller(ctx, caller), true
 }
 
-// withRenewal runs call(), and retries it if it fails with [kv.ErrAuthOldRevision]. Before each attempt, it updates the client identity
-// in ctx to the current auth revision. Retrying is safe, because a rejected attempt has no effect.
+// withRenewal runs the callback with the caller's auth revision brought up to date. It retries after [kv.ErrAuthOldRevision], which is
+// safe because a rejected call has no effect.
 func withRenewal[R any](ctx context.Context, g *Gate, call func(context.Context) (R, error)) (R, error) {
 	ctx, _ = g.renew(ctx)
 	for {

@@ -44,8 +44,8 @@ func (s *callerStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.gate.store.Txn(ctx, t)
 }
 
-// rejection returns the error for a transaction whose caller is not authenticated. As in etcd, this
-// is the validation error if the transaction is invalid. Otherwise it is authErr.
+// rejection returns the error for a transaction whose caller is not authenticated. As in etcd, a validation error takes precedence over
+// authErr.
 func (s *callerStore) rejection(t *kv.Txn, authErr error) error {
 	_, wrong := s.gate.cfg.Limits.CheckTxn(t)
 	return cmp.Or(wrong, authErr)

@@ -83,8 +83,8 @@ func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 		return
 	}
 	go func() {
-		// Authenticate regularly to keep the login token alive. Authentication renews a token only in the second half of its TTL. An
-		// interval of TTL/8 gives several attempts in that half.
+		// Using a login token extends it, but only in the second half of its TTL. Use it often enough to get several chances in that
+		// half.
 		for retry.Sleep(ctx, cmp.Or(g.cfg.Tokens.ttl, SimpleTokenTTL)/8) {
 			// Ignore the error: if the token is invalid, the next store call of the request fails anyway.
 			_, _ = g.caller(ctx, c)

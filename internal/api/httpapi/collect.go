@@ -10,8 +10,9 @@ import (
 // copiesOfText*n, where n is the number of key and value bytes that the handler keeps.
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
-// Collecting wraps s so that each read reserves memory for its result. Use it in an HTTP handler that collects the results of several
-// reads. The callback returns the number of bytes to reserve for one key-value pair, or 0 if the handler discards that pair.
+// Collecting wraps a store for an HTTP handler that keeps the results of several reads. Each read then reserves memory for its result.
+//
+// The callback returns how many bytes the handler keeps of a key-value pair.
 func Collecting(s Store, text func(*kv.KeyValue) int) Store {
 	return &collectingStore{Store: s, text: text}
 }

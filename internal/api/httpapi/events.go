@@ -245,10 +245,7 @@ func (s *Stream) end() {
 // retryMillis is how long a browser waits before it reopens a broken event stream.
 const retryMillis = 1000
 
-// WriteStreamError sends err as the response to a request for an event stream. If the error is
-// temporary, a browser should reconnect, but browsers do so only after a response with the status
-// 200. In this case, WriteStreamError therefore sends the status 200 and a stream that contains
-// only the error.
+// WriteStreamError sends err as the response to a request for an event stream.
 func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 	// If a reconnecting client hits a limit, treat the error as temporary, because the client's previous connection often still
 	// counts towards the limit.
@@ -261,6 +258,7 @@ func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 		WriteError(w, err)
 		return
 	}
+	// The client should reconnect, and browsers do that only after the status 200.
 	e := failedEvent(err)
 	w.Header().Set("Content-Type", eventType)
 	w.Header().Set("Cache-Control", "no-store")
@@ -361,14 +359,14 @@ func (s *Stream) writeLocked(b []byte) error {
 	return nil
 }
 
-// resetIdle restarts the timer for the next keep-alive, and creates the timer at the first call. That call happens when the HTTP
-// header is written, so the stream cannot send a keep-alive before the header.
+// resetIdle restarts the timer for the next keep-alive.
 func (s *Stream) resetIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.ended:
 	case s.idle == nil:
+		// The timer is first started when the HTTP header is written, so that no keep-alive can precede the header.
 		s.idle = time.AfterFunc(s.interval(), s.onIdle)
 	default:
 		s.idle.Reset(s.interval())

@@ -96,12 +96,10 @@ func (route *Route) rejectBody(r *Request) error {
 
 func (r *Request) isRead() bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
 
-// RejectConditions returns an error if the request has the header If-Match or If-None-Match. Call it for resources without an ETag.
-//
-// A read with ETags in If-None-Match is allowed, because HTTP caches send such reads. For these resources, that condition is always
-// true.
+// RejectConditions rejects the headers If-Match and If-None-Match. Call it for resources without an ETag.
 func (r *Request) RejectConditions() error {
 	noneMatch := r.Header["If-None-Match"]
+	// Allow a read that lists ETags in If-None-Match, because HTTP caches send such reads. None of the ETags can match here.
 	if len(r.Header["If-Match"]) == 0 && (len(noneMatch) == 0 || r.isRead() && noneMatch[0] != "*") {
 		return nil
 	}

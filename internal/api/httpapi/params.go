@@ -163,7 +163,7 @@ func (p *Params) Require(name, example string) {
 	}
 }
 
-// Exclude records an error if the request combines the parameter called name with any of the parameters in others.
+// Exclude records an error if the request combines the first of the given parameters with any of the others.
 func (p *Params) Exclude(name string, others ...string) {
 	for _, other := range others {
 		if p.Has(name) && p.Has(other) {

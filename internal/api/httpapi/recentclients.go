@@ -18,8 +18,8 @@ const (
 	clientLifetime = 5 * time.Minute
 )
 
-// recentClients tracks the clients that have sent a request with a request ID to this member within [clientLifetime], so that the
-// member can limit their number. The zero value is empty.
+// recentClients limits how many different clients may send request IDs to this member. It forgets a client that has been idle for
+// [clientLifetime]. The zero value is ready for use.
 type recentClients struct {
 	mu      sync.Mutex
 	byID    map[[16]byte]*list.Element
@@ -47,7 +47,8 @@ func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 		return nil
 	}
 	r.expire(now)
-	// All users share 2*userLimit slots. Stop a user who holds as many slots as are still free, so that room remains for others.
+	// Leave room for other users: a user gets another slot only while it holds fewer slots than are free. There are 2*userLimit slots
+	// in total.
 	if r.perUser[user] >= 2*userLimit-len(r.byID) {
 		return kv.WithNextStep(kv.ErrTooManyClients,
 			"wait up to five minutes; send Concord-Request-ID: CLIENT:NUMBER, with the same CLIENT in all requests of a process")

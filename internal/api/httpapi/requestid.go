@@ -64,8 +64,8 @@ func (r *Request) Seed() []byte {
 	return sum[:]
 }
 
-// Repeatable returns a store for writes that are safe to execute twice. They do not use up the request ID, which can protect only one
-// write against retries.
+// Repeatable returns a store for writes that are safe to execute twice. It sends them without the request ID, which stays available for
+// the one write that must not be repeated.
 func (r *Request) Repeatable() Store {
 	if r.once == nil {
 		return r.Store
@@ -73,10 +73,10 @@ func (r *Request) Repeatable() Store {
 	return r.once.Store
 }
 
-// UnlessDone returns the given error, unless r is the retry of a write that has already succeeded. Call it before rejecting a write,
-// because the first attempt's change can make a retry look invalid.
+// UnlessDone returns nil if r is a retry of a write that has already succeeded, and otherwise the given error. Call it before rejecting
+// a write: for example, a retried delete must not fail with "not found".
 //
-// Pass any key that the client may read and write. It is not changed.
+// Pass any key that the client may read and write. The key is not changed.
 func (r *Request) UnlessDone(key string, refusal error) error {
 	if r.once == nil {
 		return refusal
@@ -90,14 +90,16 @@ func (r *Request) UnlessDone(key string, refusal error) error {
 	return err
 }
 
-// Never builds a transaction that never executes op. Use it to look up a request ID: if the ID was used before, the store returns the
-// original request's result. For a new ID, Succeeded is always false.
+// Never wraps op in a transaction whose condition is always false.
+//
+// Use it to detect a retry without writing anything. If the store has seen the transaction's request ID before, it returns the original
+// request's result.
 func Never(op kv.Op) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
 }
 
-// onceStore attaches one request ID to write transactions until one of them completes without an error. Later transactions get no ID. A
-// failed transaction does not use up the ID, because the store does not remember failed requests.
+// onceStore attaches a request ID to write transactions until the first one returns without an error. Reusing the ID after an error is
+// safe, because the store does not remember failed requests.
 type onceStore struct {
 	Store
 	id   kv.RequestID

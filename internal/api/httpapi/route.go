@@ -47,9 +47,9 @@ type Handler func(w http.ResponseWriter, r *Request) error
 // Route is one method and path of the API.
 type Route struct {
 	Method string
-	// Path is a pattern of [http.ServeMux] with at most one wildcard, which must be the last
-	// segment. [Request.Name] contains its value. {name} is a single segment. {name...} is the rest
-	// of the path, percent-decoded: it can contain any bytes, also // and .. segments.
+	// Path is a pattern of [http.ServeMux]. Only its last segment may be a wildcard, whose value appears in [Request.Name]:
+	//   - {name} matches one segment.
+	//   - {name...} matches the rest of the path. The percent-decoded value can contain any bytes, even "//" and "..".
 	Path string
 	// Right is the privilege that a caller needs to use this route. The permissions for individual keys are checked separately, by the
 	// store.
@@ -73,10 +73,10 @@ type Route struct {
 	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other routes,
 	// the server calls [Request.RejectConditions].
 	Conditional bool
-	// RequestID is true if the route supports the request ID headers. Fence is true if it supports [wire.FenceHeader]. A route that
-	// writes data rejects these headers unless it supports them.
-	//
-	// The route's handler must make its change in its first write transaction, because only that one is protected against retries.
+	// These fields say which optional headers the route supports. A route that writes data rejects the unsupported ones.
+	//   - RequestID: the headers that make retries safe. They protect only the handler's first write transaction, so the handler must
+	//     make its change there.
+	//   - Fence: the fencing token of a lock, [wire.FenceHeader].
 	RequestID, Fence bool
 	// Declaration describes the typed API endpoint ([wire.Endpoint]) that this route implements. It is nil for routes that serve raw
 	// values or event streams.
@@ -112,9 +112,8 @@ type Member struct {
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)
 
-	// These fields track recent requests that can be retried safely. "clients" is for requests with a client ID and a sequence number.
-	// "idempotencyKeys" is for requests with the header Idempotency-Key. Each has its own size limit, so that the second kind cannot
-	// crowd out the first.
+	// These fields track the client IDs and the Idempotency-Key headers of recent requests. Each has its own size limit, so that a
+	// flood of idempotency keys cannot crowd out the client IDs.
 	clients, idempotencyKeys recentClients
 }
 

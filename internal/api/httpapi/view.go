@@ -73,7 +73,7 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 // pause limits the CPU time for a large response whose keys change often.
 const restFactor = 4
 
-// follow passes the result of v.Read to send. It repeats this whenever keys under v.Prefix have changed, until an error occurs.
+// follow sends the result of v.Read now, and again whenever keys under v.Prefix change. It runs until an error occurs.
 func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) error {
 	for {
 		began := time.Now()

@@ -14,9 +14,11 @@ const (
 	waiterBytes = 48 << 10
 )
 
-// Wait returns the context for a request that may block for the duration wait, which can be 0. The timeout of the context is wait plus
-// [CallTimeout]. The context also ends if the client disconnects, if the member stops, or if the member receives no more changes from
-// the leader ([kv.Status.Blocked]). The caller must call done.
+// Wait returns the context for a request that may block for the given duration, which can be 0. The caller must call done(). The
+// context ends when:
+//   - the duration plus [CallTimeout] has passed
+//   - the client disconnects
+//   - the member stops, or can no longer follow the leader ([kv.Status.Blocked])
 func (r *Request) Wait(wait time.Duration) (_ context.Context, done func(), _ error) {
 	switch {
 	case wait == 0:

@@ -31,8 +31,8 @@ type Attempt struct {
 	Verifier string
 }
 
-// derive computes the OAuth parameter that purpose names: "state" or "nonce". The value depends on a.Verifier, the secret of this login
-// attempt. A response that belongs to another attempt therefore does not match.
+// derive computes the OAuth parameter "state" or "nonce" from the secret of this login attempt. This ties the issuer's response to this
+// attempt.
 func (a *Attempt) derive(purpose string) string {
 	mac := hmac.New(sha256.New, []byte(a.Verifier))
 	fmt.Fprintf(mac, "%q %q %q", purpose, a.Issuer, a.RedirectURI)
@@ -49,9 +49,9 @@ func (s *Service) BrowserIssuers() (names []string) {
 	return names
 }
 
-// configure returns the issuer for the login attempt a, and the OAuth configuration for this issuer. If a.Issuer is empty, exactly one
-// issuer must support browser logins, and configure sets a.Issuer to the name of that issuer.
+// configure returns the issuer and the OAuth configuration for a login attempt. It fills in a.Issuer.
 func (s *Service) configure(a *Attempt, issuers []trust.Issuer) (trust.Issuer, *oauth2.Config, error) {
+	// The client may omit the issuer's name if only one issuer supports browser logins.
 	issuers = slices.DeleteFunc(issuers, func(i trust.Issuer) bool { return !i.Browser || a.Issuer != "" && a.Issuer != i.Name })
 	if len(issuers) != 1 {
 		if names := s.BrowserIssuers(); names != nil {

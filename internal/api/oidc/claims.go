@@ -129,12 +129,13 @@ func (id *identity) match(rules []*trust.Rule) (serials []uint64, ttl time.Durat
 	return serials, ttl
 }
 
-// noRule returns the error for a JWT that matches no login rule. The error quotes the JWT claims that the rules test. An administrator
-// needs these claims to correct the rules, and cannot otherwise see them for a browser login.
+// noRule returns the error for a JWT that matches no login rule.
 func (id *identity) noRule(rules []*trust.Rule) error {
 	const maxParts = 8
 	parts := []string{"no rule matches " + id.name}
 	var described []string
+	// Quote the JWT claims that the rules test, so that an administrator can fix the rules. A browser login offers no other way to see
+	// the claims.
 	for _, r := range rules {
 		for _, condition := range r.Claims {
 			if name, _, _ := strings.Cut(condition, "="); r.Issuer == id.issuer.Name && len(parts) < maxParts && !slices.Contains(described, name) {

@@ -20,11 +20,13 @@ import (
 )
 
 const (
-	// These intervals control how often a member downloads the signing keys of an issuer. refreshInterval is the normal interval, and
-	// retryInterval applies after a failure. A JWT with an unknown signing key triggers a download too, at most once per minInterval.
+	// A member downloads the signing keys of a JWT issuer:
+	//   - every refreshInterval
+	//   - every retryInterval while downloads fail
+	//   - when a JWT has an unknown signing key, but at most once per minInterval
 	refreshInterval, retryInterval, minInterval = 5 * time.Minute, 15 * time.Second, time.Second
-	// recoveryTime is a grace period after an outage of a JWT issuer. Clients could not renew their JWTs during the outage. In this
-	// period, a login with an expired JWT therefore gets a temporary error instead of a permanent one.
+	// recoveryTime is how long clients have to renew their JWTs after an outage of the issuer. During this time, a login with an
+	// expired JWT fails with a temporary error instead of a permanent one.
 	recoveryTime = 2 * time.Minute
 
 	maxKeys, minRSABits = 100, 2048
@@ -83,12 +85,12 @@ func (s *Service) storedKeys(i trust.Issuer) []jose.JSONWebKey {
 	return s.contactOf(i).keys
 }
 
-// nextFetch schedules a download of the issuer's signing keys, unless one is already waiting to start. It returns that download. It
-// never returns a running download, which could miss the key of a JWT that was just issued.
+// nextFetch returns the next download of the issuer's signing keys, and schedules one if necessary.
 func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.contactOf(i)
+	// Share only a download that has not started. A running one could miss the key of a JWT that was just issued.
 	if c.next != nil {
 		return c.next
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The headers in which a client describes the author of its changes, over HTTP and gRPC. Their values can be
-// percent-encoded, because gRPC accepts only ASCII.
+// In these HTTP and gRPC headers, a client says who makes a change and why. The values can be percent-encoded, because gRPC accepts
+// only ASCII.
 const (
 	AuthorHeader    = "concord-author"
 	MessageHeader   = "concord-message"
@@ -47,7 +47,8 @@ func AuthorHeaders(a *kv.Author) map[string]string {
 	return h
 }
 
-// HasStatedFields reports whether any client-supplied field of the author is set, such as Name or Message. It returns false for nil.
+// HasStatedFields reports whether the client has supplied any details about its change, such as a name or a message. It returns false
+// for nil.
 func HasStatedFields(a *kv.Author) bool {
 	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0 || a.OverrideSchema)
 }

@@ -24,8 +24,7 @@ type Backups struct {
 // uploads every five minutes.
 const maxUploadAge = 10 * time.Minute
 
-// fromBackups returns the state of the scheduled backups, or nil if none are configured. It uses the leader's statistics, because only
-// the leader checks the backup destination. If they are unavailable, it uses those of the member that uploaded most recently.
+// fromBackups returns the state of the scheduled backups, or nil if none are configured.
 func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	var all kv.BackupStats
 	var leader *kv.MemberOverview
@@ -42,6 +41,7 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 			all = *s
 		}
 	}
+	// Prefer the leader's statistics, because only the leader checks the backup destination.
 	if leader != nil && leader.Report.Figures.Backups.Destination != "" {
 		all = leader.Report.Figures.Backups
 	}

@@ -151,8 +151,10 @@ func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	return m.Report.Backups.Test
 }
 
-// otherStorage returns a warning if m and the leader use the same backup path, but do not share the storage behind it. For example, the
-// path can be a local directory on each machine. m must have reported a test of its backup storage; see testOf.
+// otherStorage returns a warning if the same backup path leads to different storage on member m and on the leader, as a local directory
+// does.
+//
+// Call it only if [testOf] returns a test result for m.
 func otherStorage(m *kv.MemberOverview, version uint64, o *kv.Overview) string {
 	i := slices.IndexFunc(o.Members, func(l kv.MemberOverview) bool { return l.ID == o.Leader })
 	if i < 0 {

@@ -77,8 +77,9 @@ type Gateway struct {
 	windows    sync.Map // from the gate.ConnID of a client to the *window of its stream
 }
 
-// New returns a gateway. The caller must run a gRPC server on [Gateway.Listener]. "limit" is the maximum size of a protobuf request.
-// "elements" is the maximum number of comparisons and operations per transaction, including nested transactions.
+// New returns a gateway. The caller must run a gRPC server on [Gateway.Listener]. The numeric arguments are:
+//   - limit: the maximum size of a protobuf request
+//   - elements: the maximum number of comparisons and operations in a transaction, including nested ones
 func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gateway, error) {
 	g := &Gateway{gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, limits: limits}
 	g.stopping, g.stopReading = context.WithCancel(context.Background())

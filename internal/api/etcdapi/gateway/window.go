@@ -61,8 +61,8 @@ func (g *Gateway) openStream(
 	return clientStream{s, g.limits.ResponseSentFunc(id), w}, nil
 }
 
-// LimitQueues wraps a gRPC stream that the JSON gateway has opened, to limit the number of messages in transit between the gateway and
-// the handler. It returns other streams unchanged. The server must call it for each stream, and pass the result to the handler.
+// LimitQueues limits how many messages can queue up between the JSON gateway and a gRPC handler. The server must wrap every stream with
+// it.
 func (g *Gateway) LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	if from := etcdapi.OriginOf(stream.Context()); from.Interface == gate.Gateway {
 		if w, ok := g.windows.Load(from.Conn); ok {

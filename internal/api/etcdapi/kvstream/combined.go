@@ -36,7 +36,7 @@ type combinedStream struct {
 	task                func() // executeAll, allocated once
 
 	mu sync.Mutex
-	// changed is signaled when an entry has been removed from the field calls, or when the field closed becomes true.
+	// changed is signaled when a call is removed from the stream, and when the stream is closed.
 	changed sync.Cond
 	// calls contains the calls of this stream that are in progress. A call is removed when its result has been passed to gRPC.
 	calls map[uint64]*combinedCall
@@ -44,7 +44,7 @@ type combinedStream struct {
 	first, last *combinedCall
 	// workerRequested is true if a worker goroutine has been requested, but has not started to run executeAll yet.
 	workerRequested bool
-	// timer calls the method expire at the time nextExpiry. nextExpiry is zero if no call of expire is scheduled.
+	// timer calls [combinedStream.expire] at nextExpiry. nextExpiry is zero while the timer is not running.
 	timer      *time.Timer
 	nextExpiry time.Time
 	// finished contains the calls whose result waits to be sent.
@@ -67,8 +67,7 @@ type combinedCall struct {
 	kind   extension.ItemKind
 	result mem.BufferSlice
 	unsent [][]byte
-	// These are the initial backing arrays for the call's request buffers and unsent data. They avoid an allocation if there is only
-	// one buffer.
+	// These arrays save an allocation if the request or the result consists of a single buffer.
 	requestList [1]mem.Buffer
 	unsentList  [1][]byte
 }
@@ -232,8 +231,8 @@ func (s *combinedStream) enqueue(item extension.Item, handle grpc.MethodHandler,
 	s.last, s.calls[c.id] = c, c
 }
 
-// requestWorker starts another worker if calls are queued and no worker is about to start. The queued calls thus continue
-// even if the current call of a worker blocks. The caller holds s.mu.
+// requestWorker makes sure that a worker goroutine picks up the queued calls, even if all running workers are blocked. The caller holds
+// s.mu.
 func (s *combinedStream) requestWorker() {
 	if s.first != nil && !s.workerRequested {
 		s.workerRequested = true

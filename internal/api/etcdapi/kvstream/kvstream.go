@@ -26,8 +26,10 @@ const MinStreams = 256
 
 // Limits lets the server enforce its resource limits, such as the memory per connection, on the gRPC streams of this package.
 type Limits interface {
-	// ServeCalls applies the server's limits to a new stream, and sends the stream's header. It then calls serve(requests, responses);
-	// both arguments wrap the stream. responses.Context() is canceled if the client stops reading.
+	// ServeCalls sends the header of a new stream, and then runs the callback. The callback gets two wrappers of the stream that
+	// enforce the server's limits: one for receiving and one for sending.
+	//
+	// responses.Context() is canceled if the client stops reading.
 	ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error
 	// Go runs f in a goroutine for which the server waits when it stops.
 	Go(f func())

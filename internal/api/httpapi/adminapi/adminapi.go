@@ -117,9 +117,9 @@ func (a *api) setAutopilot(ctx context.Context, c *wire.AutopilotChange) (out wi
 	return a.autopilot(ctx, nil)
 }
 
-// changeAutopilot applies edit to the settings of the autopilot. If p has the method ChangeAutopilot, as a member does, no
-// concurrent change is lost. For other implementations, changeAutopilot reads and then writes the settings.
+// changeAutopilot lets a callback edit the settings for automatic member management (the autopilot).
 func changeAutopilot(ctx context.Context, p kv.AutopilotAdmin, edit func(*kv.Autopilot)) error {
+	// A real member can edit the settings atomically. The fallback below can lose a concurrent change.
 	if member, ok := p.(interface {
 		ChangeAutopilot(context.Context, func(*kv.Autopilot)) error
 	}); ok {
@@ -207,8 +207,8 @@ func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
 	m, err := a.find(ctx, which.Member)
-	// The member may be missing because an earlier attempt of this request has removed it. The client treats "not found" as success,
-	// and may then destroy the member's data. So first wait until a majority has stored the removal.
+	// Before answering "not found", wait until a majority has stored all membership changes. An earlier attempt may have just removed
+	// the member, and the client may destroy the member's data once it gets this answer.
 	if errors.Is(err, kv.ErrMemberNotFound) && a.caps.AwaitMemberChanges != nil {
 		err = cmp.Or(a.caps.AwaitMemberChanges(ctx), err)
 	}

@@ -151,8 +151,8 @@ func (c *JoinConfig) checkRequest(r *wire.JoinRequest) (token invitation.Token, 
 	if rootToken, err = wire.ToTokenID(r.RootToken); err != nil {
 		return token, rootToken, err
 	}
-	// Check the join token's expiry with the wall clock. Its expiry in the store is not enough: the store uses cluster time, which
-	// stops while the cluster is down.
+	// Check the join token's expiry against the wall clock. The store expires tokens too, but its clock stops while the cluster is
+	// down.
 	now, other := time.Now(), time.Unix(r.Time, 0)
 	switch {
 	case r.Name == "" || len(r.Name) > maxNameBytes || strings.ContainsFunc(r.Name, unicode.IsControl):
@@ -174,9 +174,6 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MS
 var errUsedUp = kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token is used up or was revoked"), newToken)
 
 // unusedEntries returns one ID for each remaining use of a join token. The cluster stores each remaining use as an access token.
-//
-// Only access tokens with the role root count. This keeps a user with the weaker role concord:auth, who can also create tokens, from
-// forging a join token.
 func (c *JoinConfig) unusedEntries(ctx context.Context, token *invitation.Token) (unused []kv.TokenID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
@@ -185,6 +182,7 @@ func (c *JoinConfig) unusedEntries(ctx context.Context, token *invitation.Token)
 		if err != nil {
 			return nil, errNoMajority
 		}
+		// Count only tokens with the root role. Otherwise, any user who may create tokens (role concord:auth) could forge a join token.
 		if d.Because == kv.ReasonRoot {
 			unused = append(unused, id)
 		}
@@ -200,13 +198,13 @@ func (c *JoinConfig) unusedEntries(ctx context.Context, token *invitation.Token)
 var errNoMajority = kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member cannot reach a majority of the voters"),
 	"start the missing members, which 'concord cluster status' names, and repeat the command")
 
-// checkName returns an error if a running member already has this name. Otherwise it returns the members of the cluster. The name
-// of a member that is down is allowed, so that the new machine can replace that member.
+// checkName checks that no running member has the given name, and returns the members of the cluster.
 func (c *JoinConfig) checkName(ctx context.Context, name string) (members []wire.Member, err error) {
 	o, err := c.Capabilities.ClusterAdmin.Overview(ctx)
 	if err != nil {
 		return nil, errNoMajority
 	}
+	// Allow the name of a member that is down, so that the new member can replace it.
 	if slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return m.Name == name && m.Up() }) {
 		running := &kv.Error{Code: kv.Exists, Message: "a running member already has the name " + name, Err: kv.ErrMemberExists}
 		return nil, kv.WithNextStep(running, "repeat the command with --name and another name")
@@ -232,10 +230,10 @@ func (c *JoinConfig) asInvitation(ctx context.Context, unused []kv.TokenID, chan
 	return errUsedUp
 }
 
-// consume counts one use of a join token. The cluster stores one access token per remaining use, and consume revokes one of them. Two
-// concurrent requests cannot consume the same use, because only one revocation succeeds.
+// consume spends one of the remaining uses of a join token.
 func (c *JoinConfig) consume(ctx context.Context, unused []kv.TokenID) error {
 	err := c.asInvitation(ctx, unused, func(ctx context.Context, id kv.TokenID) error {
+		// Each remaining use is stored as an access token. Only one request can revoke that token, so no use is spent twice.
 		_, err := c.Capabilities.AccessTokens.RevokeAccessToken(ctx, id)
 		return err
 	})
@@ -246,8 +244,8 @@ func (c *JoinConfig) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *JoinConfig) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
-	// Let the audit log show the cluster itself as the creator of this root token. The preceding audit record already shows which join
-	// token the machine has used.
+	// Let the audit log show the cluster itself as the creator of this root token. An earlier audit record already shows which join
+	// token was used.
 	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
 	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)

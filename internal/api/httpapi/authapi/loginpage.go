@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// LoginPageRoute returns the public route that provides the data for the login page: the name of the cluster, whether any user has a
-// password, and the OpenID Connect issuers for browser logins. If the argument external is nil, the response lists no issuers.
+// LoginPageRoute returns the public route that tells the login page which login methods to offer. The OpenID Connect service may be
+// nil.
 func LoginPageRoute(cluster string, caps kv.Capabilities, external *oidc.Service) httpapi.Route {
 	passwords := &passwordCache{caps: caps}
 	return httpapi.Bind(&wire.GetLoginPage, func(context.Context, *wire.None) (wire.LoginPage, error) {

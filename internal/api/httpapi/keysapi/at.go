@@ -32,7 +32,7 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	if !errors.Is(err, kv.ErrHistoryDisabled) && !errors.Is(err, kv.ErrHistoryGap) {
 		return rev, err
 	}
-	// If the requested time falls into a gap in the on-disk history, return the error. Do not fall back to the revisions in memory,
+	// Fail if the on-disk history had started by the requested time but has no record of it. The revisions in memory are no substitute,
 	// because their timestamps are not exact.
 	if errors.Is(err, kv.ErrHistoryGap) {
 		status, failed := a.Capabilities.History.HistoryStatus(ctx)
@@ -47,8 +47,7 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	return rev, notRecent
 }
 
-// recentRevision returns the revision that was current at the time at. It searches only the revisions that are still in memory, not
-// the on-disk history.
+// recentRevision returns the revision that was current at the given time. It searches only the revisions that are still in memory.
 func (a *api) recentRevision(ctx context.Context, at time.Time) (kv.Revision, error) {
 	if a.Capabilities.RevisionAt == nil {
 		return 0, kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member does not support the parameter \"at\""), "use rev")
@@ -107,8 +106,8 @@ const gapHeader = "Concord-History-Gap"
 // clockInterval limits how often [clock] asks the cluster for the current time. Each request costs a log entry.
 const clockInterval = time.Second
 
-// clock provides the current cluster time. The timestamp of the last log entry is not sufficient:
-// in an idle cluster, it can be hours old.
+// clock tells the current time on the cluster's replicated clock. The timestamp of the last log entry would not do: in an idle cluster,
+// it can be hours old.
 type clock struct {
 	last atomic.Pointer[clockReading]
 }

@@ -159,8 +159,8 @@ func (c *conditions) write(w http.ResponseWriter, r *httpapi.Request, op kv.Op) 
 	return c.update(w, r, read, &op, func(*kv.KeyValue, kv.Time) error { return nil })
 }
 
-// update reads a key and checks the request's preconditions against it. It then calls the function prepare to fill in op, and executes
-// op. If another client changes the key in the meantime, update starts again.
+// update does a read-modify-write of one key, if the request's preconditions hold. The callback fills in op from the key's current
+// state. After a conflict with another client, update starts again.
 func (c *conditions) update(
 	w http.ResponseWriter, r *httpapi.Request, read kv.Range, op *kv.Op, prepare func(*kv.KeyValue, kv.Time) error,
 ) (kv.TxnResult, error) {
@@ -175,8 +175,8 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// Turn a conflict into an error, by writing with a lease that does not exist. The store caches results by request ID, but
-			// not errors. A cached conflict would make every retry fail too.
+			// If the comparison fails, the store must not save that result under the request ID, or every retry would fail too. The
+			// store does not save errors, so provoke one by writing with a lease that does not exist.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)
@@ -199,8 +199,8 @@ func (c *conditions) update(
 // the lease.
 func missingLease() kv.LeaseID { return kv.LeaseID(rand.Int64() | 1) }
 
-// storedResult handles a request whose precondition has failed. The request may be a retry of one that has already executed op, with
-// the same request ID. If so, storedResult returns the saved result of that execution. Otherwise it returns refusal.
+// storedResult is called before a write is rejected. If the request is a retry of a write that has already succeeded, it returns the
+// saved result of that write. Otherwise it returns the given error.
 func storedResult(r *httpapi.Request, op *kv.Op, refusal error) (kv.TxnResult, error) {
 	if r.Seed() == nil || kv.CodeOf(refusal) != kv.FailedPrecondition {
 		return kv.TxnResult{}, refusal

@@ -63,8 +63,7 @@ func (c *combiner) add(ev *kv.Event) {
 	last.KV.Key, last.KV.Value = key, nil
 }
 
-// combine buffers the changes of a revision, for a watch that sends at most one event per time interval. If the pause after the last
-// event is already over, combine sends the changes at once. The caller holds mu.
+// combine collects the changes of a revision, for a watch that sends at most one event per interval. The caller holds mu.
 func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) error {
 	c := ws.combiner
 	if len(events) == 0 && !progress {
@@ -74,6 +73,7 @@ func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) erro
 	for i := range events {
 		c.add(&events[i])
 	}
+	// While an interval is running, leave it to the timer to send the changes.
 	if c.timer != nil {
 		return nil
 	}

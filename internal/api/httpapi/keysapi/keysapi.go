@@ -17,8 +17,8 @@ import (
 
 // Config contains the member that the routes use.
 type Config struct {
-	// Store is the key-value store without permission checks and per-user limits. The routes use it to
-	// check whether a write has created a key, and to read the cluster time.
+	// Store is the key-value store without permission checks and per-user limits. The routes use it to check whether a write has
+	// created a key, and to read the cluster's clock.
 	Store        kv.KV
 	Capabilities kv.Capabilities
 	// Limits contains the limits for requests; zero fields mean the defaults.

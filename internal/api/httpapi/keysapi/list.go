@@ -112,8 +112,8 @@ func (l *list) keys(out *listWriter) error {
 	}
 }
 
-// levels writes the keys to out like a directory listing. For example, with the prefix "a/" and the delimiter "/", the keys "a/b/1" and
-// "a/b/2" become one item: "a/b/" with the count 2. Only one key is read per item.
+// levels lists keys like a directory listing. For example, with the prefix "a/" and the delimiter "/", the keys "a/b/1" and "a/b/2"
+// become one item: "a/b/" with the count 2.
 func (l *list) levels(out *listWriter) error {
 	end := l.Rest.End
 	for {
@@ -293,12 +293,12 @@ func (l *list) nextPage(last []byte) string {
 	return "?" + q.Encode()
 }
 
-// find returns the first keys that match the filter f, up to the limit of the request. Keys that the response hides (see list.hides)
-// do not count towards this limit.
+// find returns the first keys that match the filter, up to the request's limit.
 func (l *list) find(f *filter.Filter) (filter.Result, error) {
 	read := l.Rest
 	for read.Limit, read.Reserve = l.limit, l.store.Reserve; ; read.Limit *= 8 {
 		res, err := filter.Find(l.ctx, l.store, read, f)
+		// Keys that the response leaves out do not count towards the limit.
 		missing := l.limit
 		for i := range res.KVs {
 			if !l.hides(&res.KVs[i]) {

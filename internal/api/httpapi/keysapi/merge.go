@@ -62,8 +62,7 @@ func (ws *watch) deliverPending(progress bool) bool {
 	return true
 }
 
-// nextRevision returns the next revision to send to the client. The client's stream merges several watches, one per key range. The
-// second result is false while one of these watches may still report changes for this revision.
+// nextRevision returns the next revision to send to the client, and whether its changes have arrived for all watched key ranges.
 func (ws *watch) nextRevision() (rev kv.Revision, complete bool) {
 	rev = ws.synced() + 1
 	for _, s := range ws.parts {

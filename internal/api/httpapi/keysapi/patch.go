@@ -86,8 +86,7 @@ func mergeMemory(k *kv.KeyValue, change []byte) int64 {
 	return size(change) + size(k.Value)
 }
 
-// merged applies the patch to the value of the key k, and stores the result in op.Value. It also
-// copies the TTL and the lease of k to op, unless the request sets a TTL or a lease.
+// merged applies a JSON merge patch to the key's current value, and stores the result in op.Value.
 func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []byte) (err error) {
 	var old []byte
 	if k != nil {
@@ -96,6 +95,7 @@ func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []
 			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the value of the key %s is not JSON; nothing was done", shown(k.Key)),
 				"replace the value with PUT")
 		}
+		// The key keeps its lease and its remaining TTL.
 		if !p.Has("ttl") && !p.Has("lease") {
 			op.Lease, op.TTL = k.Lease, 0
 			if k.Expires != 0 {

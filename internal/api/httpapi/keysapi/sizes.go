@@ -29,17 +29,17 @@ func (l *list) spend(keys ...kv.KeyValue) (size int64) {
 	return size
 }
 
-// next reads the next page of keys for a list request; the argument most limits their number. It reads the values only if the response
-// contains the values or their sizes.
+// next reads the next page of a key listing, with at most the given number of keys.
 func (l *list) next(most int64) (kv.RangeResult, error) {
+	// Even a keys-only listing needs the values while it reports their sizes.
 	l.Rest.KeysOnly = l.keysOnly && !l.budget.remains()
 	res, err := l.Next(l.ctx, most)
 	l.spend(res.KVs...)
 	return res, err
 }
 
-// levelBytes returns the total size of the values of all keys with the given prefix. count is the number of these keys. The result is
-// -1 if the request would have to read more keys or bytes than l.budget still allows.
+// levelBytes adds up the sizes of all values under a key prefix. Pass the number of keys under the prefix. It returns -1 if reading
+// them would exceed the request's budget.
 func (l *list) levelBytes(prefix []byte, count int64) (size int64, err error) {
 	if count > l.budget.keys {
 		return -1, nil

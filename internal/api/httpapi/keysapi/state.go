@@ -9,9 +9,6 @@ import (
 )
 
 // beginWithState sends the current keys, and then watches for changes. The caller holds mu.
-//
-// The keys can span several events. The first event has the flag "reset", which tells the client to discard its old keys. All events
-// but the last have the flag "more" and no event ID.
 func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange) error {
 	p := pager.Pager{Store: r.Store, OneMember: true, Rest: kv.Range{KeysOnly: ws.keysOnly && ws.selection.Where == nil}}
 	ctx, started := r.Context(), false
@@ -27,6 +24,7 @@ func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, range
 				return err
 			}
 			more = res.More
+			// The first event tells the client to discard the keys that it has received earlier.
 			reset := !started
 			if !started {
 				if err := ws.stream.Start(w); err != nil {
@@ -34,6 +32,7 @@ func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, range
 				}
 				started, ctx = true, ws.stream.Context()
 			}
+			// The keys can span several events. All but the last have the flag "more" and no event ID.
 			if ws.sendState(&res, reset, more || i < len(ranges)-1) != nil {
 				return nil // the client has disconnected
 			}

@@ -60,8 +60,7 @@ func appendResult(send httpapi.Parts, out []byte, res *kv.OpResult, op *kv.Op, n
 	return append(out, '{', '}')
 }
 
-// toTxn converts the request to a [kv.Txn]. If "else" is empty, the failure branch reads the compared
-// keys, so that the error can report which condition is false.
+// toTxn converts the JSON form of a transaction to a [kv.Txn].
 func toTxn(t *wire.Transaction) (out kv.Txn, err error) {
 	if len(t.Then) == 0 && len(t.Else) == 0 {
 		return out, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the transaction has no operations"),
@@ -86,6 +85,7 @@ func toTxn(t *wire.Transaction) (out kv.Txn, err error) {
 		}
 		out.Failure = append(out.Failure, op)
 	}
+	// If the transaction fails, read the compared keys, so that the error can say which condition is false.
 	if len(t.Else) == 0 {
 		for i := range t.If {
 			key, _ := conditionKey(&t.If[i]) // appendCompares has checked it

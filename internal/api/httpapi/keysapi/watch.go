@@ -274,8 +274,7 @@ const eventBytes = 4 << 10
 // eventBuffers contains buffers for the data of events, so that thousands of streams produce little garbage.
 var eventBuffers = sync.Pool{New: func() any { return new([eventBytes]byte) }}
 
-// deliver sends the changes of revision rev that match the filter. If none match and progress is true, it sends an event without data.
-// The ID of that event tells the client how far the watch has advanced.
+// deliver sends the changes of revision rev that match the watch's filter.
 func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) error {
 	if ws.selection != (filter.Selection{}) {
 		var err error
@@ -289,6 +288,7 @@ func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) erro
 	case len(events) > 0:
 		return ws.sendEvents(rev, events, 0)
 	case progress:
+		// Send an event without data. Its ID tells the client how far the watch has advanced.
 		return ws.stream.Send(httpapi.Event{ID: ws.eventID(rev)})
 	}
 	return nil

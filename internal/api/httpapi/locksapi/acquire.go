@@ -78,8 +78,8 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
 		return l, err
 	}
-	// Create the lease only now that the lock was found free. A failed attempt must leave the lease behind, because a retry may be
-	// using it.
+	// The lock is free, but the lease does not exist yet. Create it this late because it cannot be revoked after a failure: a retry of
+	// this request may be using it.
 	_, err := s.Grant(ctx, kv.Grant{ID: q.lease, TTL: cmp.Or(q.ttl, coord.DefaultTTL)})
 	if err != nil && !errors.Is(err, kv.ErrLeaseExists) {
 		return wire.Lock{}, err
@@ -87,8 +87,8 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 	return q.withLease(ctx, s, name)
 }
 
-// withNewLease acquires a lock with a new lease. This member renews the lease until it sends the response. If the request fails, or
-// the client disconnects before the response, the client loses its place in the queue for the lock.
+// withNewLease acquires a lock with a new lease. This member renews the lease until it sends the response. A client that disconnects
+// earlier loses its place in the lock's queue.
 func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.Request) (wire.Lock, error) {
 	// A waiting client has a key in the lock's queue. If this member crashes, that key would stay until its lease expires. So if the
 	// lease has a long TTL, give the key a short TTL of its own; see provisionalTTL.
@@ -109,8 +109,7 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			// Let the deferred Close handle the new lease. Revoking it cannot release another lock, because package coord does not
-			// share leases between locks that it acquires on behalf of a user.
+			// The deferred Close may revoke the new lease. That is safe, because package coord gives each lock of a user its own lease.
 			lease = l.Lease()
 		}
 	}

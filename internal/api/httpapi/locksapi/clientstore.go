@@ -21,8 +21,7 @@ type clientStore struct {
 	kv.Store
 	member kv.Store       // see [Routes]
 	client map[string]any // description of the client; nil in an election, where the client chooses the value
-	// provisional is true if the key of the lock gets a short TTL in addition to its lease while the client waits.
-	// [clientStore.confirm] removes this TTL after the lock is acquired.
+	// provisional is true if the client's lock key gets a short TTL while the client waits; see [provisionalTTL].
 	provisional bool
 	// put is the write that created the lock key, minus any TTL. Repeating it removes the key's TTL. It is nil before the first write.
 	put    atomic.Pointer[kv.Op]

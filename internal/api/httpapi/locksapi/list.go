@@ -59,7 +59,7 @@ func clients(ctx context.Context, s httpapi.Store, prefix string, selected func(
 	return out, err
 }
 
-// clientText returns how many bytes a list of locks keeps from k. It is 0 unless k belongs to a lock holder or waiter.
+// clientText returns the size in bytes of k if k belongs to a client that holds or waits for a lock. For other keys, it returns 0.
 func clientText(k *kv.KeyValue) int {
 	if _, ok := lockkey.Name(k.Key, k.Lease); !ok {
 		return 0

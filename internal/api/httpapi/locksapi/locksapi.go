@@ -138,8 +138,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	}
 	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
-	// The client may acquire the lock again with the same lease. A delayed duplicate of this transaction must not release that new
-	// lock. So require that the lock key was created no later than the current revision.
+	// Delete the key only if it already exists now. Otherwise, a delayed duplicate of this transaction could release the lock after the
+	// client has acquired it again.
 	if keepLease {
 		found, err := r.Store.Range(r.Context(), kv.Range{Key: remove.Key, KeysOnly: true})
 		if err != nil {
@@ -148,8 +148,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// Add a delete that never runs, because the store caches only the results of writes. A retry needs the cached result: it would
-		// otherwise fail, as the lock is already released.
+		// A retry would find the lock already released, so it needs the saved result of this request. The store saves results only for
+		// writes. Make this transaction count as a write by adding a delete that never runs.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)

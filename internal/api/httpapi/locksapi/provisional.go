@@ -10,11 +10,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// While an HTTP client waits for a lock, its key has a short TTL that the member keeps renewing. If the member crashes, the key soon
-// expires.
+// While an HTTP client waits for a lock, its key has a short TTL that the member keeps renewing.
 //
-// Without the TTL, the key could block the lock for hours, until its lease ends. The client cannot revoke the lease, because it has not
-// received the lease ID yet.
+// This matters if the member crashes. The client does not know its lease ID yet, so it cannot clean up. Without the short TTL, its key
+// could block the lock for hours.
 const (
 	provisionalTTL  = 6 * time.Second
 	refreshInterval = provisionalTTL / 3
@@ -43,15 +42,13 @@ func (s *clientStore) acquire(ctx context.Context, name string, value *string, o
 }
 
 // refresh keeps a waiting client in the queue of a lock, by renewing the short TTL of the client's key.
-//
-// Once the client holds the lock, [clientStore.confirm] removes that TTL. A late refresh must not bring the TTL back. So refresh skips
-// a key that is missing or has no TTL.
 func (s *clientStore) refresh(ctx context.Context) error {
 	final := s.put.Load()
 	if final == nil {
 		return nil
 	}
 	res, err := s.member.Range(ctx, kv.Range{Key: final.Key})
+	// A key without a TTL means that the client has acquired the lock meanwhile. Do not bring the TTL back.
 	if err != nil || len(res.KVs) == 0 || res.KVs[0].Expires == 0 {
 		return err
 	}

@@ -19,8 +19,7 @@ import (
 // work' has the same defaults.
 const defaultDelay, defaultMaxDelay = time.Second, 5 * time.Minute
 
-// workerOf parses the query parameters of a queue worker: its lease and its retry options. It returns the first error of any query
-// parameter of r, including those that were parsed before this call.
+// workerOf parses the lease and the retry options that a queue worker sends as query parameters.
 func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
 	p := &r.Params
 	p.Require("lease", "694d, from POST /v1/leases")
@@ -34,6 +33,7 @@ func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
 	} else if !p.Has("retry-delay") {
 		first = min(limit, first)
 	}
+	// p.Err also reports invalid parameters that the caller has parsed earlier.
 	return worker, options(coord.MaxAttempts(int(attempts)), coord.RetryDelay(first, limit)), p.Err()
 }
 
@@ -126,8 +126,8 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// The job may have changed despite ErrNoSpace: if package coord has no space to move a job to another key, it tries to postpone
-		// the job. So report the outcome as unknown.
+		// ErrNoSpace does not mean that the job is unchanged, because package coord then tries to postpone it. So report the outcome as
+		// unknown.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

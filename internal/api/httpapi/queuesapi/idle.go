@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/coord"
 )
 
-// idleWorkers keeps a new job from waking all HTTP requests that wait on its queue. On each member, these requests take turns, and only
-// one watches the queue. The turns are managed in memory, because a lock in the store would cost two writes per request.
+// idleWorkers makes the HTTP requests that wait for a job take turns, so that a new job wakes only one request per member. It works in
+// memory, because a lock in the store would cost two writes per request.
 type idleWorkers struct {
 	mu      sync.Mutex
 	byQueue map[string]*watchTurn

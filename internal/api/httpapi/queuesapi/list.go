@@ -18,11 +18,11 @@ import (
 // pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached this number of bytes.
 const pageBytes = 1 << 20
 
-// collecting wraps s so that a request that lists queues reserves memory for the data that it accumulates. This data consists of the
-// queue names, and of the keys that mark jobs as claimed.
+// collecting wraps the store for a request that lists queues, so that its reads reserve memory for the growing list.
 func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {
+		// The list keeps each queue's name, and the keys that mark jobs as claimed.
 		switch parent := k.Key[:bytes.LastIndexByte(k.Key, '/')+1]; {
 		case bytes.HasSuffix(parent, []byte(queuekey.Claims)):
 			return len(k.Key) + len(k.Value)

@@ -63,8 +63,8 @@ func add(r *httpapi.Request, body *wire.NewJob) (wire.AddedJob, error) {
 	return out, err
 }
 
-// changeFailed returns a handler that applies change to a failed job, which is either a delayed job or a dead letter. The query
-// parameter "entry" selects the job.
+// changeFailed returns a handler that looks up a failed job and passes it to the callback. The job is either waiting for a retry, or is
+// a dead letter.
 func changeFailed(
 	change func(*coord.Queue, context.Context, coord.JobInfo) error,
 ) func(*httpapi.Request, *wire.None) (wire.ChangedQueue, error) {

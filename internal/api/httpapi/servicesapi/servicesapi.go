@@ -219,8 +219,9 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 
 // checkState rejects a registration that tries to mark a service instance as down or disabled.
 func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
-	// A client may read an instance and send it back unchanged. So accept "disabled" if it is already disabled, and "down" if it has a
-	// health check.
+	// A client must be able to read an instance and send it back unchanged. So accept:
+	//   - "disabled", if the instance is already disabled
+	//   - "down", if the instance has a health check
 	if in.Disabled {
 		ref := servicekey.Ref{Service: strings.ToLower(in.Service), ID: in.ID}
 		if _, err := kv.Get(ctx, s, ref.MaintenanceKey(), kv.Strong); !errors.Is(err, kv.ErrKeyNotFound) {
@@ -241,10 +242,11 @@ func renew(ctx context.Context, s kv.Leaser, lease kv.LeaseID) (ttl time.Duratio
 	return l.TTL, err
 }
 
-// addStoredState sets out.Lease and out.Disabled for a service instance that was just registered. It skips values that the caller may
-// not read. The reads need no quorum, because this member has just applied the registration and is thus up to date.
+// addStoredState looks up out.Lease and out.Disabled for a service instance that was just registered. It skips values that the caller
+// may not read.
 func addStoredState(ctx context.Context, s kv.KV, out *wire.Registered) {
 	ref := servicekey.Ref{Service: out.Service, ID: out.ID}
+	// A local read is enough, because this member has just applied the registration.
 	if k, err := kv.Get(ctx, s, ref.InstanceKey(), kv.Eventual); err == nil && k.Lease != 0 {
 		out.Lease = k.Lease.String()
 	}

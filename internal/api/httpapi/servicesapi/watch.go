@@ -16,9 +16,9 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// feeds contains one shared watch for each service that clients are watching. All event streams of
-// a service use the same copy of the service's instances. The shared watch runs without a user
-// identity, so each stream checks the permission of its own user before each event.
+// feeds lets all clients that follow the same service share one watch.
+//
+// A shared watch bypasses permission checks. Each client's stream must therefore check its user's permission before every event.
 type feeds struct {
 	mu     sync.Mutex
 	byName map[string]*feed
@@ -35,8 +35,7 @@ type feed struct {
 	current *update
 }
 
-// update is the state of a watched service at one time. Its field named service is nil until the
-// service has been read for the first time.
+// update is a snapshot of a watched service. update.service is nil until the first read has finished.
 type update struct {
 	service  *service.Service
 	bytes    int64 // the approximate size of the longest event
@@ -52,8 +51,8 @@ type encoded struct {
 	hash uint64
 }
 
-// When a service changes, clients that watch it with the same query share one encoded event. These constants limit the events that are
-// cached for one change: their number, and their approximate size in bytes.
+// These constants limit the cache of encoded events for one change of a service. maxEncoded is the number of events, and
+// maxEncodedBytes is their approximate total size.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes estimates the size of the JSON watch event that lists all instances of the service s.
