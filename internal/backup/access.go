@@ -17,8 +17,8 @@ import (
 // Access contains the data of a [State] that decides who can use the cluster, such as its users, roles and tokens. It remains valid
 // after [State.Close].
 type Access struct {
-	// Restored is true if the data comes from a cluster that was itself restored from a backup. That cluster can lack users and tokens
-	// that nobody has revoked.
+	// Restored is true if this data comes from a cluster that was created by a restore. A user or token that is missing there was not
+	// necessarily revoked: the restore may have lost it.
 	Restored bool
 
 	tables  *auth.Tables
@@ -27,7 +27,7 @@ type Access struct {
 	backups kv.BackupSchedule
 	revoked []string // the keys of package revokedkey
 
-	// These fields hold the cluster time, feature level and revision of the [State] from which this Access was taken.
+	// These fields describe the [State] that the data comes from: the time of its replicated clock, its feature level and its revision.
 	time     kv.Time
 	level    uint32
 	revision kv.Revision
@@ -56,8 +56,8 @@ func (s *State) Access() (Access, error) {
 // tokens.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a copy that says nothing about users, roles, tokens, JWT issuers and login rules. A restore treats them as
-// unknown, not as revoked.
+// WithoutCredentials returns a copy without the users, roles, tokens, JWT issuers and login rules. A restore does not take their
+// absence as a revocation.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
@@ -80,8 +80,8 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
-	// A shared credential is not enough, because a new cluster can reuse a root token. Also require the very high revision that a
-	// restore assigns; see [Plan].Now.
+	// An unrelated cluster can have the same root token, so check the revision too. A restored cluster starts at a very high one; see
+	// [Plan].Now.
 	return a.revision > minClock && knowsCredential
 }
 
@@ -111,9 +111,9 @@ func (s *State) HasToken(secret string) bool {
 	return err == nil && slices.ContainsFunc(s.machine.AuthTables().AccessTokens(), func(t kv.AccessToken) bool { return t.ID == id })
 }
 
-// Ending selects the credentials and permissions that [State.EndAccess] removes from a restored state. Tokens that have expired by the
-// time Now are always removed.
+// Ending tells [State.EndAccess] which credentials and permissions to remove from a restored state.
 type Ending struct {
+	// Tokens that have expired by this time are always removed.
 	Now time.Time
 	// Later contains the users, roles and tokens from newer states of the same cluster. Anything that was revoked there is also removed
 	// from the restored state.
@@ -146,8 +146,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		if e.KeepCredentials && later.tables != nil {
 			step.Later = nil
 			later.revoked = nil
-			// If the cluster's secrets were rotated after the backup, revoke the old root tokens of its hosts anyway. Anyone with one
-			// of these tokens could fetch the new secrets.
+			// KeepCredentials does not protect the root tokens of hosts if the cluster's secrets were rotated after the backup. An old
+			// root token could be used to fetch the new secrets.
 			step.Machines = len(later.retired) > ownRetired
 			step.Except = later.tables
 		}

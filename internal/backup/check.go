@@ -97,13 +97,13 @@ func Check(dir string) (r Report, err error) {
 	return r, nil
 }
 
-// lock locks the data directory dir, and returns a function that unlocks it. It fails if a member is running there. If dir has no lock
-// file and create == false, nothing is locked, because no member can be using dir.
+// lock locks a data directory, and returns a function that unlocks it. It fails if a member is running there.
 func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
+	// Without a lock file, no member can be using the directory.
 	if !create && !slices.Contains(names, "LOCK") {
 		return func() error { return nil }, nil
 	}

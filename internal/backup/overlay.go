@@ -14,10 +14,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// overlay is a file system that reads from an underlying file system (the field base), but keeps
-// all changes in memory. [Check] needs an overlay: opening the Raft log can repair the end of the
-// log, and Check must not change any file. Only locks are created in the underlying file system. An
-// overlay cannot rename directories.
+// overlay wraps a file system and keeps all changes in memory. It lets [Check] open the Raft log without repairing it on disk.
+//
+// Locks still go to the real file system. Directories cannot be renamed.
 type overlay struct {
 	base vfs.FS
 

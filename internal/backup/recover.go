@@ -195,8 +195,8 @@ func (r *recovery) run() (err error) {
 	return r.log.Append(replica.ResetBatch(r.log.State(), at))
 }
 
-// saveBranch records this disaster recovery in branches.json. The recovery removes all other members; the file lets them and this
-// member detect that their logs have diverged. saveBranch does nothing if there are no other members.
+// saveBranch records this disaster recovery in branches.json. If a removed member comes back, both sides can then detect that their
+// logs have diverged.
 func (r *recovery) saveBranch(m *machine.Machine) error {
 	next := memberfile.Recovery{ID: randomID(), Member: r.done.Member.ID}
 	for _, other := range m.Members() {
@@ -215,10 +215,11 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
-// branchesAfter reads the list of disaster recoveries from branches.json in dir, and returns it with the new recovery appended. A
-// damaged file counts as empty. Pass the member ID and the state machine as they were before the new recovery.
+// branchesAfter returns the disaster recoveries recorded in branches.json, followed by the new one. Pass the member ID and the state
+// machine from before the new recovery.
 func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, next memberfile.Recovery) (memberfile.Branches, error) {
 	b, err := memberfile.LoadBranches(fsys, dir)
+	// Treat a damaged file as empty.
 	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {
 		return b, err
 	}
@@ -257,8 +258,8 @@ func promotionOf(member kv.Member) (changes []machine.MemberChange) {
 	if !member.Learner {
 		return nil
 	}
-	// Clear the flag NeverVote, which would block the promotion. The member sets it again at startup, but keeps voting until it has a
-	// replacement.
+	// A member with the flag NeverVote cannot be promoted, so clear the flag. It is harmless that the member sets it again at startup:
+	// it remains a voter until another member can replace it.
 	if member.NeverVote {
 		changes = append(changes, machine.MemberChange{Op: machine.PlaceMember, Member: kv.Member{ID: member.ID, Zone: member.Zone}})
 	}

@@ -69,7 +69,7 @@ func loadFrom(snaps *snapshot.Store, meta snapshot.Meta, m *machine.Machine) (*S
 	return newState(m, meta)
 }
 
-// replay applies the next entries of the log, up to index last. It calls applied after each batch of entries.
+// replay applies the log entries up to the given index. It runs the callback after each batch.
 func (s *State) replay(log *wal.Log, last uint64, applied func()) error {
 	for index, _ := s.Hash(); index < last; {
 		entries, err := log.Entries(index+1, last+1, replayBytes)

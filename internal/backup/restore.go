@@ -95,10 +95,8 @@ func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, er
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner makes the owner of dir own all files in it, so that the member can use files that root has created. The last argument
-// optionally names a second directory to hand over.
-//
-// Pass the caller's own error as err. It is returned in preference to any new error.
+// copyDirOwner gives all files in dir to the directory's owner, so that the member can use files that root has created. It does the
+// same for the optional second directory. If err is not nil, it is returned instead of any new error.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {

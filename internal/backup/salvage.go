@@ -36,8 +36,8 @@ type Salvaged struct {
 	Plan Plan
 }
 
-// Inspect returns what [Recover] or, if there is damage, [Salvage] would recover from dir. It does not change dir, with one
-// exception: it completes an earlier Salvage that was interrupted while it moved files.
+// Inspect is a dry run of [Recover], or of [Salvage] if dir is damaged. The only change that it can make is to finish moving the files
+// of an interrupted Salvage.
 func Inspect(dir string) (Salvaged, error) {
 	s := salvage{fs: vfs.OS(), dir: filepath.Clean(dir)}
 	return s.run(false)
@@ -163,8 +163,8 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 	if logDamage == nil && !hasGap {
 		return state.replay(log, choice.Last, func() {})
 	}
-	// Read the log files directly, because they can still contain intact entries that the opened log omits: entries after the damage,
-	// or before the first index of the log.
+	// The opened log omits the entries before its first index and after any damage. Some may still be intact, so read the files
+	// directly.
 	entries, err := wal.EntriesAfter(s.fs, dir, wal.Position{Index: choice.Snapshot.Index, Term: choice.Snapshot.Term})
 	if err != nil {
 		return err

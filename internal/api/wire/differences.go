@@ -41,14 +41,14 @@ func differences(o *kv.Overview) (all []kv.Finding) {
 	return all
 }
 
-// equalSettings returns the settings in r that must be equal on all members. r can be nil. If the cluster stores a backup
-// schedule (stored is true), the result omits the member's own backup settings, which then have no effect.
+// equalSettings returns the settings in r that must be equal on all members. r can be nil.
 func equalSettings(r *kv.MemberReport, stored bool) map[string]string {
 	all := map[string]string{}
 	if r == nil {
 		return all
 	}
 	maps.Copy(all, r.Settings)
+	// A member's own backup settings have no effect if the cluster stores a backup schedule.
 	if r.Backups.Own != nil && !stored {
 		maps.Copy(all, r.Backups.Own.Settings())
 	}

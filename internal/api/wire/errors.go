@@ -17,8 +17,8 @@ type errorRow struct {
 	// errors.
 	reason string
 	grpc   grpcStatus
-	// sendMessage is true if the details of the gRPC status must always include the error message. A client that does not recognize the
-	// error's reason string depends on that message.
+	// sendMessage adds the error message to the details of every gRPC status for this error. Clients that do not know this error need
+	// the message.
 	sendMessage bool
 	// http is the HTTP status of the error. If it is 0, the status is derived from the error's code; see codeTable.
 	http int
@@ -46,7 +46,7 @@ func rowOf(err error) *errorRow {
 // recognize looks up an error from a server in errorTable. It returns nil if the error is unknown.
 func recognize(reason string, code kv.Code, message string) *kv.Error {
 	row := findRow(func(r *errorRow) bool { return r.reason == reason })
-	// Fall back to the code and message, because older servers send no reason over HTTP, and sometimes only OTHER over gRPC.
+	// Older servers do not always send a specific reason string. Recognize their errors by code and message.
 	if row == nil {
 		row = findRow(func(r *errorRow) bool {
 			rest, ok := strings.CutPrefix(message, r.err.Message)

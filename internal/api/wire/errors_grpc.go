@@ -30,8 +30,8 @@ type grpcStatus struct {
 	messages []string
 }
 
-// This function declares the gRPC status of an error that etcd also has. Concord sends the first argument. Clients also recognize the
-// alternatives, which an etcd server may send.
+// etcd declares that an error is sent with one of etcd's gRPC statuses. The alternatives are other statuses that etcd uses for the same
+// error. Concord's client recognizes all of them.
 func etcd(sent error, alternatives ...error) grpcStatus {
 	s := grpcStatus{status: sent}
 	for _, err := range append(alternatives, sent) {

@@ -152,12 +152,12 @@ func (c *KeyChange) toKeyChange() kv.KeyChange {
 	return out
 }
 
-// toOmission parses the reason why a value is omitted. It treats an unknown reason, from a later version of Concord, as a
-// gap in the history, so that a missing value never counts as an empty value.
+// toOmission parses the reason why a history record has no value.
 func toOmission(name string) kv.Omission {
 	if name == "" {
 		return 0
 	}
+	// A newer server may send an unknown reason. Do not return 0 for it, or the missing value would look like an empty value.
 	return cmp.Or(named(name, kv.ValueExcluded, kv.ValuePurged, kv.ValueTooLarge), kv.ValueInGap)
 }
 

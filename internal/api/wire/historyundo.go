@@ -141,8 +141,8 @@ type UndoResult struct {
 	Cautions     []string        `json:"cautions,omitempty" doc:"Effects that the changes do not show, such as jobs that run again."`
 }
 
-// FromUndo returns the JSON form of an undo plan and its result. The lists of changes and of skipped keys have at most limit
-// elements. The list of changes also ends when its values have reached a total of maxBytes bytes.
+// FromUndo returns the JSON form of an undo plan and its result. The limit caps the number of listed changes and of listed skipped
+// keys.
 func FromUndo(p *history.Plan, res *history.UndoResult, limit int, maxBytes int64) UndoResult {
 	r := &p.Request
 	out := UndoResult{
@@ -160,6 +160,7 @@ func FromUndo(p *history.Plan, res *history.UndoResult, limit int, maxBytes int6
 	if err := p.Check(); err != nil {
 		out.Refusal = err.Error()
 	}
+	// Stop early once the listed values add up to maxBytes.
 	for i := 0; i < min(limit, len(p.Changes)) && maxBytes > 0; i++ {
 		c := fromChange(&p.Changes[i])
 		for _, v := range []*KeyVersion{c.Old, c.New} {

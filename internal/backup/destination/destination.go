@@ -19,8 +19,8 @@ type Store interface {
 	Put(ctx context.Context, name string, write func(io.Writer) error) error
 	// Get opens an object.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
-	// List returns the objects below the directory dir whose names are greater than after, in any order.
-	// dir is empty or ends with a slash. The list is complete, or there is an error.
+	// List returns the objects below dir in any order, and never a partial list. It includes only names that sort after the last
+	// argument. dir must be empty or end with a slash.
 	List(ctx context.Context, dir, after string) ([]Object, error)
 	// Delete removes an object. A missing object is no error.
 	Delete(ctx context.Context, name string) error

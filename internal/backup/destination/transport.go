@@ -49,9 +49,9 @@ func newTransport(caFile string) (*http.Transport, error) {
 	return t, nil
 }
 
-// stallConn is a connection that fails if no data is transferred for the duration timeout. Each Read and Write extends both the read
-// and the write deadline. Otherwise a long upload would time out, because the HTTP client already waits in Read while it sends the
-// request.
+// stallConn is a connection that times out when no data flows in either direction.
+//
+// A write also extends the read deadline, because the HTTP client already waits for the response during a long upload.
 type stallConn struct {
 	net.Conn
 	timeout time.Duration

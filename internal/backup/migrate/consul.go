@@ -28,9 +28,7 @@ type ConsulRequest struct {
 	Transport     http.RoundTripper
 }
 
-// ConsulURL parses the address of a Consul agent. secure selects HTTPS for an address without a scheme. The default port is the
-// agent's port 8500. An address that starts with https:// keeps the default port of HTTPS instead, because such an address usually
-// leads to a proxy.
+// ConsulURL parses the address of a Consul agent. The boolean argument selects HTTPS for an address without a scheme.
 func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 	if ip, err := netip.ParseAddr(address); err == nil && ip.Is6() {
 		address = "[" + address + "]"
@@ -48,6 +46,7 @@ func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 	if !isHTTP || u.Hostname() == "" || hasParameters {
 		return nil, false
 	}
+	// Default to the agent's port. An address with https:// usually leads to a proxy, so it keeps port 443.
 	if u.Port() == "" && u.Scheme == "http" {
 		u.Host = net.JoinHostPort(u.Hostname(), "8500")
 	}

@@ -21,8 +21,8 @@ type Plan struct {
 	// Delete enables the deletion of keys that exist only in the target store. Keys that Concord
 	// reserves for its own data are not deleted.
 	Delete bool
-	// KeepLeased exempts keys with a lease from the option Delete. Set it if the source store has no leases. Leased keys in the target
-	// store then belong to its running clients, for example as locks.
+	// KeepLeased prevents the deletion of target keys that have a lease, such as the locks of running clients. Set it if the source
+	// store has no leases.
 	KeepLeased bool
 	// OnExtra, if not nil, receives each key that exists only in the target store.
 	OnExtra func(key []byte, deleted bool)
@@ -124,8 +124,8 @@ type mergePass struct {
 	// extraKeys enables the handling of keys that exist in the target store but not in the source. They are deleted or only counted;
 	// see handleExtra.
 	extraKeys bool
-	// If sourceKeys is true, merge copies all keys from the source store. If it is false, merge copies only what frees space in the
-	// target store: keys that have no lease and whose value has become shorter.
+	// sourceKeys makes the pass copy all keys of the source. Without it, the pass only frees space, by copying unleased keys whose
+	// value has become shorter.
 	sourceKeys bool
 }
 
@@ -178,8 +178,8 @@ func (c *Copier) merge(ctx context.Context, pass mergePass) error {
 	}
 }
 
-// copyKey writes the source key s to the target store, unless value and lease are already equal. If
-// exists is true, t is the current version in the target store.
+// copyKey writes a source key to the target store, unless the target already has the same value and lease. The argument t is the
+// target's version of the key, if one exists.
 func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) error {
 	c.sum.Keys++
 	lease, err := c.leases.ensure(ctx, s.Lease)
@@ -204,9 +204,9 @@ func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) er
 	return c.add(ctx, kv.Op{Kind: kv.OpPut, Key: s.Key, Value: s.Value, Lease: lease})
 }
 
-// handleExtra handles a key that exists in the target but not in the source. It deletes the key if the plan requests this, and
-// otherwise only counts it. Concord's reserved keys are skipped, unless the plan's prefix starts with [kv.ReservedPrefix].
+// handleExtra deletes or counts a key that exists only in the target, as the plan requests.
 func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
+	// Leave Concord's internal keys alone, unless the user has selected them explicitly.
 	reserved := []byte(kv.ReservedPrefix)
 	if bytes.HasPrefix(t.Key, reserved) && !bytes.HasPrefix(c.plan.Prefix, reserved) {
 		return nil

@@ -101,9 +101,8 @@ func (l *leases) grantAll(ctx context.Context) error {
 // been deleted there yet.
 const expiryPause = 50 * time.Millisecond
 
-// ensure creates the lease in the target store if it does not exist there, and returns its ID. If
-// the source does not have the lease, the result depends on the kind of source: ensure returns the
-// ID 0 for a file, and errLeaseEnded for a running server.
+// ensure creates the lease in the target store if it is missing there. It returns the lease ID to use for the copied keys, or
+// errLeaseEnded if the lease has ended on the source server.
 func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) {
 	if id == 0 {
 		return 0, nil
@@ -117,6 +116,7 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	}
 	if !known {
 		source, running := l.from.(*storeSource)
+		// A database file can contain keys whose lease is missing. They are copied without a lease.
 		if !running {
 			return 0, nil
 		}
@@ -160,16 +160,16 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// wasGranted reports whether this migration has created the lease in the target store. If so, copy the lease's keys even if they were
-// seen in the target before, because they may have expired since.
+// wasGranted reports whether this migration had to create the lease in the target store. The caller must then write all of the lease's
+// keys, because earlier copies of them may have just expired.
 func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.inUse[id].granted
 }
 
-// keepAliveDuring renews the copied leases in the target store while the function work runs. If source is not nil, it
-// renews only the leases that still exist there.
+// keepAliveDuring renews the copied leases in the target store while the callback runs. If a source store is given, it renews only the
+// leases that still exist there.
 func (l *leases) keepAliveDuring(ctx context.Context, source kv.Leaser, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -101,7 +101,8 @@ func (t *term) check(ctx context.Context) error {
 	latest := branches.Latest()
 	// A higher branch number means that a clone of this cluster has stored backups here; see [series.Branches].
 	hasCopy := latest.Branch > t.branch
-	// Wait until the clone has stopped before taking a higher number, or the two clusters would outbid each other forever.
+	// Start a new backup branch only after the clone has stopped. If both clusters ran, each would keep starting branches to get ahead
+	// of the other.
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
 	if t.diverges(s, now.Index) || copyStopped {
 		t.startBranch(branches)
@@ -120,8 +121,9 @@ func (t *term) check(ctx context.Context) error {
 	return nil
 }
 
-// diverges reports whether the backups in s come from a different Raft log than this member's. Read the commit index after listing the
-// backups, or a recent backup could look like a divergence.
+// diverges reports whether the backups in s come from a different Raft log than this member's.
+//
+// The caller must list the backups before it reads the commit index. A backup beyond that index counts as diverged.
 func (t *term) diverges(s *series.Series, committed uint64) bool {
 	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
 	return slices.ContainsFunc(recent, func(o series.Object) bool {

@@ -76,10 +76,9 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 	t.result(ctx, fullBackup, err)
 }
 
-// createFull uploads a snapshot as a full backup with a checksum file. For the first attempt, set only o.Branch.
+// createFull uploads a snapshot as a full backup. For the first attempt, set only o.Branch.
 //
-// To retry a failed upload with the same snapshot, pass the returned Object as o. The returned Object is zero if there is no snapshot
-// to reuse.
+// After an error, pass the returned Object to retry with the same snapshot. It is zero if the snapshot cannot be reused.
 func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
 	if !o.Full {
 		o, err = t.takeSnapshot(ctx, o.Branch)

@@ -91,16 +91,16 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the restore points to store in the next log backup. Pass the previous backup file, and the last point to include.
+// following returns the restore points for the log backup that comes after the backup file o. The result ends with the given point.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
-		// Keep a point that repeats the previous file's last index with a later time. It tells a restore that the cluster was idle, and
-		// that no data is missing.
+		// Drop the restore points that the previous file already covers. Keep those with the same index but a later time, because they
+		// prove that the cluster was idle.
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
 	})
 }
 
-// between returns the marks with a log index above "after", ending with the mark "last". A mark is a pair of a log index and its time.
+// between returns the restore points after the given log index, up to and including the given point.
 func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -126,8 +126,8 @@ func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	return strongest(own, p.removed)
 }
 
-// strongest merges two backup schedules. It returns the schedule "own", with its retention extended to at least that of s. If "own" has
-// no public keys for encryption, the result uses those of s.
+// strongest returns the first backup schedule with the longer retention of the two. If it has no encryption keys, it gets those of the
+// second schedule.
 func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	if len(own.Recipients) == 0 {
 		own.Recipients = s.Recipients
@@ -173,7 +173,8 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 				err = errors.New("the cluster was restored from encrypted backups, but no member has a recipient; " +
 					"set --backup-recipient, or store a schedule with --no-encryption")
 			case mayExist:
-				// A member whose settings are unknown may have the keys. If earlier backups are encrypted, keep waiting for it.
+				// A member that has not responded yet may have the encryption keys. Continue without keys only if the newest stored
+				// backup is unencrypted too.
 				err = t.checkPlain(ctx, unknown)
 			}
 			t.result(ctx, encrypting, err)

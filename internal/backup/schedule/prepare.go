@@ -94,9 +94,8 @@ func statesProtection(c *kv.BackupScheduleChange) bool {
 	return c.Recipients != nil && statesRetention
 }
 
-// wouldEndEncryption reports whether the new configuration would drop or change the encryption keys that earlier backups use. This can
-// happen by accident, because a restore also brings back old backup settings. New backups would then be unencrypted, or encrypted with
-// outdated keys.
+// wouldEndEncryption reports whether new backups would no longer be encrypted with the same keys as earlier ones. This can happen by
+// accident, because a restore also brings back old backup settings.
 func (r *Runner) wouldEndEncryption(ctx context.Context, old kv.StoredBackupSchedule, next *Config) bool {
 	hasOtherKeys := func(store destination.Store) bool {
 		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)

@@ -41,7 +41,7 @@ type probe struct {
 	// marker is the name of a file that must exist in the backup destination, or "" for none. The file shows that the members share the
 	// same storage; see markerText.
 	marker string
-	// onlyMarkers skips the test write to the backup destination. The test then checks only the files that identify the storage; see
+	// onlyMarkers skips the test write to the backup destination. The probe then checks only that it is the right destination; see
 	// markerText.
 	onlyMarkers bool
 	// mayDelete is false if the backup schedule never deletes backups. The test of the backup destination then accepts credentials that

@@ -65,15 +65,15 @@ func (r *Runner) Run(ctx context.Context) {
 			case <-changed:
 			}
 		}
-		// Stop the backup tasks, and tell them why: either the member stops (ctx has ended), or the schedule was replaced. Check ctx
-		// explicitly, because its cancellation may not have reached the tasks' context yet.
+		// Stop the backup tasks. If the member is shutting down, pass that as the cause, because the cancellation of ctx may not have
+		// reached them yet.
 		cancel(cmp.Or(context.Cause(ctx), errReplaced))
 		group.Wait()
 	}
 }
 
-// serverMarker in a backup schedule's Marker field means that the S3 bucket is not at AWS. Normal values of that field never contain a
-// dot.
+// serverMarker is a prefix of a backup schedule's Marker field. It means that the S3 bucket is not at AWS. The dot sets it apart from
+// normal values of the field.
 const serverMarker = "other.server"
 
 // takeServerMarker removes the prefix serverMarker from s.Marker, and reports whether the prefix was present. The prefix means that the
@@ -83,8 +83,8 @@ func takeServerMarker(s *kv.StoredBackupSchedule) (found bool) {
 	return found
 }
 
-// takeEncryptedMarker removes the suffix [machine.EncryptedMarker] from s.Marker, and reports whether it was present. The suffix means
-// that the cluster was restored from an encrypted backup, but the schedule has no public keys to encrypt new backups.
+// takeEncryptedMarker reports whether the cluster was restored from an encrypted backup, but has no keys to encrypt new ones. A suffix
+// of s.Marker records this, and the call removes that suffix.
 func takeEncryptedMarker(s *kv.StoredBackupSchedule) (found bool) {
 	s.Marker, found = strings.CutSuffix(s.Marker, machine.EncryptedMarker)
 	return found

@@ -82,8 +82,8 @@ func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
 // idleInterval is the time between two uploads to the backup destination while the cluster has no new log entries: 5 minutes.
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
 
-// maxSilence applies if a copy of this cluster writes to the same backup destination. The copy counts as stopped if it has uploaded
-// nothing for this long. The default is 10 minutes; see [series.MaxSilence].
+// maxSilence returns how long a clone of this cluster must upload no backups before it counts as stopped. The default is 10 minutes;
+// see [series.MaxSilence].
 func (c *Config) maxSilence() time.Duration {
 	return c.UploadInterval * (series.MaxSilence / defaultUploadInterval)
 }
@@ -165,8 +165,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// Skip the linearizable read below if the cluster is idle. A member cannot tell that from its applied index if it has no leader
-		// or was just suspended.
+		// If the applied index has not changed, the cluster is idle and no linearizable read is needed. Trust this only while the
+		// member stays in contact with a leader.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
 			extended := s.marks.extend(applied, now)

@@ -16,8 +16,8 @@ import (
 const (
 	// readBytes limits how many bytes of entries are read at a time while the Raft log is copied to the backup destination.
 	readBytes = 256 << 10
-	// A full backup starts early if the log entries that were uploaded since the last full backup are larger than both minLogBytes and
-	// that backup. This limits the number of entries that a restore must replay.
+	// To keep restores fast, a new full backup starts once the log backups have outgrown the last full backup. They must also exceed
+	// minLogBytes.
 	minLogBytes = 64 << 20
 	// maxResults is the capacity of the channel term.results. A full backup sends two results. The task that verifies and deletes old
 	// backups sends one.
@@ -30,7 +30,8 @@ type term struct {
 	*scheduler
 	cluster kv.ClusterID
 	number  uint64
-	// Slow tasks run in the background, so that log uploads can continue. To change a field, they send a function to this channel.
+	// Background tasks must not change this struct directly. They send a function to this channel, and the goroutine that owns the
+	// struct runs it.
 	results chan func()
 	group   sync.WaitGroup
 
@@ -51,8 +52,8 @@ type term struct {
 // complete reports whether the stored backups can restore the cluster up to the last uploaded log entry.
 func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.needed }
 
-// publish updates two times in the member's status: that of the last verified backup, and that of the last log upload. A time is
-// published only if a restore to that time is possible.
+// publish shows the times of the last verified backup and the last log upload in the member's status. It shows only times to which the
+// cluster can be restored.
 func (t *term) publish() {
 	s := &t.report.stats
 	switch {
@@ -109,8 +110,8 @@ func (t *term) step(ctx context.Context) {
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// A full backup that has only just become due waits for the next step, so that pending log entries are uploaded first. If the
-	// stored backups are incomplete, it starts at once.
+	// If a full backup has only just become due, let the next call upload the pending log entries first. Do not wait if the stored
+	// backups are incomplete.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)

@@ -73,8 +73,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 // ran at the same time.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since splits the backups from the given Series onward into two lists. The first has the backups that the cluster itself wrote. The
-// second has those of clones that ran at the same time.
+// Since returns the given Series of backups and all later ones. Those that a clone of the cluster wrote while the original was running
+// are returned separately.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {

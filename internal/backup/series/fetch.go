@@ -23,8 +23,7 @@ func (r *Reader) opener(ctx context.Context, o Object) opener {
 	return func() (io.ReadCloser, error) { return r.Store.Get(ctx, o.Name()) }
 }
 
-// read opens the backup object o, and passes its decrypted and decompressed content to the function use. A returned error contains the name
-// of the object.
+// read passes the decrypted and decompressed content of a backup file to the callback. Its errors name the file.
 func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) error {
 	body, err := open()
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 // chain finds the uploads that continue a state.
 type chain struct {
 	logs []Object
-	// minFirst[i] is the lowest Raft index in logs[i:], so minFirst is sorted. This allows a binary search for the last element of logs
-	// that starts at or before a given Raft index.
+	// minFirst[i] is the lowest Raft index in logs[i:]. It allows a binary search by first index, although the files are sorted by last
+	// index.
 	minFirst []uint64
 }
 
@@ -35,8 +35,8 @@ func (c chain) next(from Object) (Object, bool) {
 	return c.logs[i], true
 }
 
-// follow returns the backed-up pieces of the Raft log that continue the given backup object up to the given log index, in order. If a
-// piece is missing, it returns only those before the gap.
+// follow returns the log backups to replay, in order, to get from the given backup to the given log index. The list ends early if one
+// is missing.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
 	for from.Last < last {
 		next, ok := c.next(from)

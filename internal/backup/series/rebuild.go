@@ -28,8 +28,8 @@ type Reader struct {
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
-	// UnknownUntil is zero unless the rebuilt state may lack changes from before the requested time. The backups then only show that
-	// these changes were made between Rebuilt.Time and UnknownUntil.
+	// UnknownUntil is normally zero. If it is set, the backups have no exact times for the changes between Rebuilt.Time and
+	// UnknownUntil. The rebuilt state lacks these changes, although some may precede the requested time.
 	UnknownUntil time.Time
 	// Ambiguous is true if the clock of a member was wrong, with the result that more than one state matches the requested time.
 	Ambiguous bool
@@ -46,7 +46,7 @@ type LimitError struct {
 	Cause error
 	// Last is the nearest restorable time at or before the requested time. It is zero if there is none.
 	Last time.Time
-	// First is the earliest restorable time. It is set instead of Last if nothing can be restored at or before the requested time.
+	// First is the earliest time that can be restored. It is set only if the requested time is too early; Last is then zero.
 	First time.Time
 
 	newestIntact bool // a verification has found damage, but the newest state can be restored
@@ -88,8 +88,7 @@ func (r *Reader) tooEarly(cause string) error {
 
 var errMisplaced = errors.New("its content belongs to another name")
 
-// tolerance is how far the requested time of a restore may reach into a period that no backup covers. It lets users round the time up
-// to a whole second.
+// tolerance is how far past the end of a backup the requested restore time may be. It lets users round the time up to a whole second.
 const tolerance = time.Second
 
 // Rebuild returns the last state at or before the time at, or the newest state if at is zero. While it applies log entries, it
@@ -105,8 +104,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// Skip a full backup that may contain changes from after the requested time. A backup that precedes the target in the log is
-		// safe, whatever its timestamp says.
+		// Skip a full backup that was made after the requested time. If its log index shows that it is old enough, trust the index
+		// instead of the timestamp.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -154,7 +153,8 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// A decryption key may be missing. Try again with only the backups that were encrypted differently from the newest full backup.
+		// The decryption key may be missing. Drop the backups that need the same key as the newest full backup, and try again with the
+		// rest.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -190,8 +190,8 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	// The backup file target.Object ends before the requested time. Check that a later backup file continues the Raft log without a
-	// gap. A gap could hide changes from before the requested time.
+	// This backup file ends before the requested time. Check that the next log entry is backed up too. If it is missing, it may be a
+	// change that the restore should include.
 	logs := r.Series.chain().follow(target.Object, target.Last+1)
 	if len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
@@ -214,10 +214,10 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 // every second, so a small value is enough.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil checks whether the requested time lies in a period for which the backups do not know when changes were made. It returns
-// the end of that period, or zero.
+// unknownUntil returns zero if the backups show exactly which changes preceded the requested time. If they do not, it returns the time
+// of the next restore point.
 //
-// For example, a member that was disconnected timestamps the changes that it has missed only when it catches up.
+// Exact times are missing, for example, for changes that a member received late because it was disconnected.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
@@ -319,8 +319,8 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	// Skip the rest of the file, so that damage in unneeded entries cannot fail the restore. [LimitError] promises users that they can
-	// restore up to the damage.
+	// The restore has all entries that it needs. Do not read further, because [LimitError] promises that later damage in the file does
+	// no harm.
 	if last < noLimit {
 		return nil
 	}

@@ -42,8 +42,8 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 		}
 		names = append(names, o.Name())
 	}
-	// Delete the expired backups of the Raft log from newest to oldest. If the deletion is interrupted, the rest then still continues
-	// its full backup without a gap.
+	// Delete the newest expired log backups first. An interrupted deletion then leaves no hole in the log that follows an old full
+	// backup.
 	for _, o := range slices.Backward(s.Logs) {
 		if compare(o, base) < 0 {
 			names = append(names, o.Name())
@@ -57,7 +57,8 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 func oldestBase(verified []Object, all, interval time.Duration) Object {
 	i := 0
 	for ; all > 0 && i+1 < len(verified); i++ {
-		// Count at most two intervals between backups, so that one long outage or clock jump cannot make all older backups expire.
+		// Count a long pause between two backups as only two backup intervals. One outage or clock jump could otherwise use up the
+		// whole retention period, and all older backups would expire.
 		all -= min(max(verified[i].To.Sub(verified[i+1].To), 0), 2*interval)
 	}
 	return verified[i]

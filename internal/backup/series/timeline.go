@@ -11,8 +11,8 @@ import (
 // state, and can be wrong.
 type moment struct {
 	Object
-	// index is the Raft log index of this restorable state. If the backup file was not downloaded, it is the index of the file's last
-	// entry, which the file name contains.
+	// index is the Raft log index of this restore point. Without a download of the backup file, only the file's last index is known, so
+	// that is used.
 	index uint64
 	time  time.Time
 	// ambiguous is true if the requested time matches more than one position in the log, because a clock was wrong. Only
@@ -26,7 +26,8 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 		spans := !o.From.After(at) && o.To.After(at)
 		clockWasSetBack := o.From.After(o.To)
 		var marks []Mark
-		// Download a file's exact times only if it may cover the requested time. For other files, the times in the name are enough.
+		// A backup file's name contains its time range. Download its exact restore points only if the requested time may be in that
+		// range.
 		if spans || clockWasSetBack {
 			marks, _ = r.marks(ctx, o) // findStop reports the error if the state needs this upload
 		}
@@ -52,8 +53,8 @@ const maxClockSkew = time.Minute
 // withoutClocksAhead removes the restore points whose timestamps come from a clock that was ahead. It detects them by a forward jump in
 // time, followed by a backward jump of at most the same size. For example, from 10:00, 15:00, 15:01, 10:02 it removes 15:00 and 15:01.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// This slice holds the positions in the result at which the time keeps increasing. For example, in 10:00, 5:00, 10:02 it skips
-	// 5:00, so that the step to 10:02 is not mistaken for a forward jump.
+	// This slice holds the indexes of the kept points, except for those where the clock was behind. For 10:00, 5:00, 10:02, it omits
+	// 5:00, so that 10:02 does not look like a jump forward.
 	var rising []int
 	for _, m := range moments {
 		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
@@ -76,7 +77,7 @@ func withoutClocksAhead(moments []moment) (kept []moment) {
 	return kept
 }
 
-// target returns the last restorable state at or before the time at. It returns the newest state if at is zero or later than all states.
+// target returns the restore point that was current at the given time. The zero time selects the newest restore point.
 func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bool) {
 	if at.IsZero() {
 		newest := r.Series.Newest()
@@ -93,10 +94,11 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier reports whether the clock had already passed the requested time before the target state was recorded. That means that
-// the clock was set back.
+// passedEarlier detects a clock that was set back. It reports whether a restore point comes before the target in the log, yet is dated
+// after the requested time.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
-	// Ignore timestamps beyond the last restore point, or a clock that was once a year ahead would cause warnings for a year.
+	// Ignore timestamps that are later than the end of the backups. If a clock was once a year ahead, every restore during that year
+	// would otherwise print a warning.
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
 		return m.index < target.index && m.time.Sub(at) > maxClockSkew && !m.time.After(end)
@@ -117,8 +119,7 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 				continue
 			}
 		}
-		// Skip this point if its clock was behind and then jumped over the requested time. It contains writes that are newer than its
-		// timestamp.
+		// Skip a restore point from a clock that was behind and then jumped forward. Its real time may be after the requested time.
 		jumps := until.Sub(m.time) > MaxSilence
 		wasBehind := ok && target.time.Sub(m.time) > maxClockSkew
 		if !jumps || !wasBehind {

@@ -70,8 +70,7 @@ func newAuthStatusCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// changeAuth connects a client and passes it to the function change. After a success, it prints the
-// text in the parameter done.
+// changeAuth connects to the cluster, lets the callback make a change, and prints the given success message.
 func changeAuth(ctx context.Context, env *cmdutil.Env, done string, change func(context.Context, *client.Client) (kv.Header, error)) error {
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 		h, err := change(ctx, c)

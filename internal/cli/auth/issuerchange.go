@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/layout/trust"
 )
 
-// confirmTrustChange prints which access a change will end, and prompts for confirmation on a terminal. The
-// function describe returns the text to print, or "" if the change ends no access.
+// confirmTrustChange shows who will lose access through a change, and asks for confirmation on a terminal. The callback returns the
+// text to show, or "" if nobody loses access.
 func confirmTrustChange(ctx context.Context, env *cmdutil.Env, c *client.Client, describe func(old client.Issuers) string) error {
 	old, err := c.Issuers(ctx)
 	if err != nil {

@@ -71,14 +71,13 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*ba
 
 // settleAccess decides which credentials and permissions are valid in the restored cluster.
 //
-// The slice "others" must hold the newest backed-up state for each element of s.earlier, s.copies, s.later and s.following, in this
-// order.
+// The caller passes one laterState for each backup reader in s, in this order: s.earlier, s.copies, s.later, s.following.
 func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// A restart from old data may have brought back revoked credentials. They look the same as newly created ones, so only a warning is
-	// possible.
+	// The cluster was once restarted from old data, which may have brought back revoked credentials. The restore cannot tell which
+	// ones, so it only warns.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -104,8 +103,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// With --newest-access, the restored state already has the newest credentials. Do not revoke one just because this backup is
-		// too old to contain it.
+		// With --newest-access, the newest credentials are already in place. Ignore the credentials in this backup, or any that were
+		// created after it would look revoked.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
@@ -156,8 +155,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 			newest = l.access
 			continue
 		}
-		// The later cluster may have been restored from older data. Keep the credentials that it never had, because nobody has revoked
-		// them.
+		// This cluster may have been restored from a backup that predates some credentials. It lacks them, but has not revoked them, so
+		// keep them.
 		var kept []string
 		newest, kept = l.access.WithUnseen(newest, own, *l.first)
 		report.list(fmt.Sprintf("This access is in no backup of the later cluster %v, and remains. End it again if you ended it there:",
@@ -166,8 +165,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation selects the newer backups from which a restore can learn about revoked credentials. They include every revocation up to
-// the returned time.
+// continuation selects the newer backups that show which credentials were revoked after the state being restored. Revocations after the
+// returned time may be missing.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -205,8 +204,8 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// This field holds the credentials and permissions in the oldest backup of a successor cluster. It is nil without --newest-access,
-	// or if that backup is unreadable.
+	// For a cluster that has replaced the one being restored, this field holds the credentials and permissions in its oldest backup. It
+	// is loaded only for --newest-access, and is nil if that fails.
 	first *backup.Access
 }
 
@@ -215,7 +214,7 @@ func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
 	}
-	// Errors can be ignored here, because the restore lists any lost credentials and permissions for the user.
+	// If this backup is unreadable, the restore may drop some credentials. That is acceptable, because it lists them for the user.
 	b, err := r.Rebuild(context.Background(), r.Series.Fulls[0].To)
 	if err != nil {
 		return nil
@@ -297,8 +296,8 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// Always warn when saved keys are reused, because they may have been rotated since. A backup does not show later rotations, and old
-	// feature levels record none at all.
+	// The saved keys may be outdated, so always warn. The backup cannot rule this out: it misses later key rotations, and old feature
+	// levels do not record rotations.
 	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

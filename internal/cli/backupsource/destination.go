@@ -47,9 +47,10 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 	return kv.ClusterID(n), AnyBranch, nil
 }
 
-// List returns the backups at a location, grouped by cluster. With --cluster-id, it returns only that cluster's backups.
+// List returns the backups at a location, grouped by cluster.
 //
-// It also returns the branch number in that flag (see [series.Branches]), or [AnyBranch] if there is none.
+// With --cluster-id=ID or --cluster-id=ID.BRANCH, it returns only that cluster's backups. The integer result is BRANCH, or [AnyBranch]
+// if the user gave none.
 func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
 	store, err := o.open(location)
 	if err != nil {

@@ -114,9 +114,8 @@ type Selected struct {
 	following []series.Reader
 }
 
-// Select finds the backed-up cluster state that flags such as --at select. The parameter location names a backup file of any format, or a
-// bucket or directory with scheduled backups. The parameter task is a verb that describes the operation in error messages and in the
-// progress display.
+// Select finds the cluster state that flags such as --at select in a backup file, bucket or directory. The task is a verb for progress
+// and error messages, such as "restore".
 func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, location string) (*Selected, error) {
 	if !IsDestination(location) {
 		f, err := o.OpenBackup(std, task, location)
@@ -153,8 +152,7 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	return s, nil
 }
 
-// selectOthers adds further backups to s, besides the backups in r that will be restored. Examples are newer backups, and backups of a
-// cluster that has replaced this one. The restore reads them to learn about later changes of credentials and permissions.
+// selectOthers finds the backups that may show later changes of credentials and permissions, and adds them to s.
 func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 	readerOf := func(branch *series.Series) series.Reader {
 		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}

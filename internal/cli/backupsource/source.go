@@ -172,8 +172,7 @@ func (h *fileHead) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Read passes the decrypted and decompressed content of the file to the function use. If that fails, Read returns an error that tells the
-// user what is wrong with the file.
+// Read passes the decrypted and decompressed content of the file to the callback. Its errors tell the user what is wrong with the file.
 func (f *File) Read(use func(content io.Reader) error) error {
 	var head, contentHead fileHead
 	content, err := archive.Open(io.TeeReader(f.in, io.MultiWriter(f.count, &head)), f.keys)

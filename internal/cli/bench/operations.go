@@ -16,8 +16,7 @@ import (
 // Operation is a kind of request that can be measured.
 type Operation struct {
 	Name, Help string
-	// prepare returns the call to measure, and the function end, which releases the resources of the call. end
-	// can be nil. If it is not nil, it must be called even if prepare returns an error.
+	// prepare returns the call to measure, and an optional cleanup function. The caller must run the cleanup even after an error.
 	prepare func(ctx context.Context, d *Data, clients int) (call Call, end func() error, err error)
 }
 
@@ -74,8 +73,7 @@ func JoinErrors(first, second error) error {
 	return fmt.Errorf("%w; %w", first, second)
 }
 
-// With sets up the benchmark operation op for the given number of clients. It then invokes run() with the [Call] to measure, and cleans
-// up afterwards.
+// With sets up a benchmark operation, lets the callback measure it, and cleans up afterwards.
 func (d *Data) With(ctx context.Context, op Operation, clients int, run func(Call) (*Result, error)) (r *Result, err error) {
 	call, end, err := op.prepare(ctx, d, clients)
 	if end != nil {

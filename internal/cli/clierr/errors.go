@@ -139,10 +139,10 @@ type hintedError struct {
 func (e *hintedError) Error() string { return e.err.Error() }
 func (e *hintedError) Unwrap() error { return e.err }
 
-// errorText returns the message of err as one line. It omits a well-known cause that follows advice for the user. For example,
-// "PROBLEM; ADVICE: key not found" becomes "PROBLEM; ADVICE".
+// errorText returns the message of err as one line.
 func errorText(err error) string {
 	text := err.Error()
+	// Let the message end with its advice: "PROBLEM; ADVICE: key not found" becomes "PROBLEM; ADVICE".
 	trim := func(cause error) {
 		rest, ok := strings.CutSuffix(text, ": "+cause.Error())
 		if ok && errors.Is(err, cause) && strings.Contains(rest, "; ") {

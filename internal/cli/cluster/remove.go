@@ -167,8 +167,7 @@ func (r *removal) revoke(ctx context.Context, cfg client.Config, machine string,
 	return err
 }
 
-// describeRemaining warns about access tokens that stay valid although the removed machine may know them. The boolean argument says
-// whether that machine's own root token was found.
+// describeRemaining warns about access tokens that are still valid and that the removed host may know.
 func (r *removal) describeRemaining(machine string, found bool, tokens []kv.AccessToken) {
 	names := func(keep func(*kv.AccessToken) bool) string {
 		return cmdutil.NameList(cmdutil.TokenNames(cmdutil.FilterTokens(tokens, keep)))
@@ -176,6 +175,7 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	if list := names(func(t *kv.AccessToken) bool { return t.Origin == machine && t.Machine == "" }); list != "" {
 		r.note("Tokens that %s has created remain valid: %s", machine, list)
 	}
+	// No root token names the removed host. It may have been the cluster's first host, whose token names none.
 	if !found && names((*kv.AccessToken).OfFirstMachine) != "" {
 		r.note("The token root does not record its machine. If %s was the first machine, run 'concord token revoke root'.", machine)
 	}
@@ -187,7 +187,7 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 // hasUnknownCreator reports whether the token grants access, but cannot be traced to the host that created it.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
-	// Tokens from before feature level 3 record no creator. A creator that is just "root" does not identify a host either.
+	// Tokens from before feature level 3 record no creator. Others record only the name "root", which could be any host.
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)
 	return hasRights && unknown && t.MachineName() == "" && !t.OfFirstMachine()
 }

@@ -155,8 +155,8 @@ func quantiles(now, before *client.Latencies) topTimes {
 	return timesOf(&d)
 }
 
-// topOrder is a sort order for members. They are sorted by the result of the function value,
-// highest first, and then by name. If that function is nil, they are sorted only by name.
+// topOrder is a way to sort the members in 'concord top'. The member with the highest value comes first, and names break ties. A nil
+// function sorts only by name.
 type topOrder struct {
 	name  string
 	value func(*topMember) float64

@@ -83,9 +83,7 @@ func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *flagvalue.NonNegative) 
 	flags.Var(&env.at, "at", "read the state at this time: "+TimeFormats)
 }
 
-// WithState is like WithClient, for commands that can read past values. If --at is set, it stores the revision of that time in *rev.
-//
-// If the history lacks the past value of a key, reads in f omit that key. WithState then returns an error after f has finished.
+// WithState is like WithClient, for commands that can read past values. It converts the flag --at, if set, to a revision in *rev.
 func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
 	if !env.at.IsZero() && *rev != 0 {
 		return clierr.Usagef("--rev and --at cannot be combined")
@@ -104,6 +102,7 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 		} else if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 			return err
 		}
+		// The callback's reads have silently skipped the keys whose past value is unknown. Report these keys now.
 		unknown, gaps := s.Missing()
 		if len(unknown) > 1 {
 			PrintUnknown(env.Err, unknown)

@@ -16,9 +16,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
-// ConnectionVariables returns environment variables that pass this command's connection settings to a child process. If a client
-// profile is in use, they pass the profile's path, and the credential flags that override the profile. They never pass secrets (--token
-// and --user NAME:PASSWORD).
+// ConnectionVariables returns environment variables that pass this command's connection settings to a child process. The secrets in
+// --token and --user NAME:PASSWORD are never passed.
 func (env *Env) ConnectionVariables() (variables []string) {
 	set := func(name, value string) { variables = append(variables, name+"="+value) }
 	if p, _ := env.Profile(); p != nil {
@@ -30,8 +29,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
-	// If only flags configure the connection, export even the default endpoints. A child process that sees no connection variable would
-	// use a saved profile.
+	// A child process that sees no connection variable uses a saved profile. To prevent that, pass the endpoints even if they are the
+	// default.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
 	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)
@@ -89,8 +88,8 @@ func (env *Env) inheritMembers(cmd *cobra.Command) {
 	}
 }
 
-// callerVariables tells a child process which command-line flags have overridden the credentials in the client profile p. It returns
-// this information as one environment variable, or nil if no such flag is set.
+// callerVariables returns an environment variable that tells a child process about credential flags, which override the profile. It
+// returns nil if the user gave none.
 func (env *Env) callerVariables(p *profile.Profile) []string {
 	if !env.changed(credentialFlags...) && !env.changed("tls-cert", "tls-key") {
 		return nil // the child inherits the variable of this process

@@ -10,8 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 )
 
-// DataDirCommand sets up cmd as a command for a data directory. The command passes the argument
-// DIR, or the value of --data-dir, to the function run.
+// DataDirCommand sets up a command that works on a data directory. The user names the directory with an argument or with --data-dir.
 func DataDirCommand(printer *Printer, cmd *cobra.Command, run func(dir string) error) *cobra.Command {
 	var dir string
 	cmd.Args = cobra.MaximumNArgs(1)

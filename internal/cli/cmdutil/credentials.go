@@ -86,9 +86,8 @@ func (env *Env) setCredentials(cfg *client.Config) error {
 	return err
 }
 
-// ReadPassword parses the parameter user, which has the form NAME:PASSWORD or NAME. If it contains no
-// password, the password is read from the given environment variable or from the terminal. The
-// prompt is "Password of " + NAME + suffix.
+// ReadPassword splits a NAME:PASSWORD argument. For a plain NAME, it reads the password from the given environment variable, or prompts
+// for it. The suffix is shown after the name in the prompt.
 func (std Streams) ReadPassword(user, variable, suffix string) (name, password string, err error) {
 	name, password, found := strings.Cut(user, ":")
 	if found {
@@ -150,8 +149,7 @@ func readTokenFile(path string, open func(string) (io.Reader, func() error, erro
 	return ReadFirstLine(f, "token file "+path+" is empty")
 }
 
-// ReadFirstLine returns the first line that is neither blank nor a comment. If there is no such
-// line, it returns an error whose text is the parameter empty.
+// ReadFirstLine returns the first line that is neither blank nor a comment. If there is none, it fails with the given message.
 func ReadFirstLine(r io.Reader, empty string) (string, error) {
 	line, err := textfile.FirstLine(r, textfile.Content)
 	if err != nil {

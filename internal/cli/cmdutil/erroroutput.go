@@ -17,10 +17,10 @@ import (
 // that the program has started can keep the pipe open.
 const daemonWait = time.Second
 
-// CaptureErrors passes the standard error of cmd through this process, so that a failure can be reported with the program's last output.
-// Call end once, after the program has ended: it returns the last few kilobytes. If standard error is a terminal, nothing is captured,
-// because the program would otherwise see a pipe instead of the terminal.
+// CaptureErrors records the last few kilobytes that cmd writes to standard error, while still passing them on. To get them, call the
+// returned function once, after the program has exited.
 func CaptureErrors(cmd *exec.Cmd) (end func() string, err error) {
+	// Capture nothing on a terminal, because the program would see a pipe instead.
 	if output.IsTerminal(cmd.Stderr) {
 		return func() string { return "" }, nil
 	}

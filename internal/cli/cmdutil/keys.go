@@ -59,9 +59,8 @@ func (f *RangeFlags) Range(args []string) (key, end []byte, err error) {
 	return KeyRange([]byte(args[0]), end, f.Prefix, f.FromKey)
 }
 
-// RangeToDelete is like [RangeFlags.Range], but returns a range to delete. An empty prefix would delete all
-// keys, and often comes from an unset shell variable. It is therefore rejected, unless the
-// parameter all is true.
+// RangeToDelete is like [RangeFlags.Range], but rejects an empty prefix unless the user gave --all. An unset shell variable could
+// otherwise delete all keys.
 func (f *RangeFlags) RangeToDelete(args []string, all bool) (key, end []byte, err error) {
 	switch {
 	case f.Prefix && args[0] == "" && !all:

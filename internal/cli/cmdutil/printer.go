@@ -37,8 +37,8 @@ func (printer *Printer) PrintValue(result any, value string) error {
 	return err
 }
 
-// PrintNames calls the list callback, and prints the returned names, one per line. In JSON format, it prints an object such as
-// {"users": [...], "revision": 7}, where "users" is the value of the second argument.
+// PrintNames prints the names that the callback returns, one per line. With JSON output and field = "users", it prints {"users": [...],
+// "revision": 7}.
 func (env *Env) PrintNames(
 	ctx context.Context, field string, list func(context.Context, *client.Client) ([]string, kv.Header, error),
 ) error {

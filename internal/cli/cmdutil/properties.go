@@ -107,8 +107,7 @@ func ApplyProperties(cmd *cobra.Command) {
 	}
 }
 
-// addAuthorFlags adds --message to cmd, and --override-schema if cmd writes keys. Their values are stored as a [kv.Author] in the
-// context of cmd, so that the client sends them with each call.
+// addAuthorFlags adds the flag --message to cmd, and --override-schema if cmd writes keys.
 func addAuthorFlags(cmd *cobra.Command) {
 	message, run := cmd.Flags().StringP("message", "m", "", "reason for the change, which the history records"), cmd.RunE
 	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Accept, "message")
@@ -121,6 +120,7 @@ func addAuthorFlags(cmd *cobra.Command) {
 		if err := author.Check(); err != nil {
 			return clierr.Usagef("invalid value for --message: %v; nothing was done", err)
 		}
+		// The client reads the values of both flags from the context, and sends them with each call.
 		cmd.SetContext(kv.WithAuthor(cmd.Context(), author))
 		return run(cmd, args)
 	}

@@ -10,18 +10,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// auth writes the users and roles to the file. etcd supports only bcrypt password hashes, so other
-// hashes are omitted, and their users need a new password. If the user root needs a new password,
-// the file has authentication disabled, so that an operator can set the passwords.
+// auth writes the users and roles to the file.
 func (w *writer) auth() {
 	img := &w.img.Auth
 	enabled := []byte{0}
 	for i := range img.Users {
 		u := &img.Users[i]
 		hash := u.Hash
+		// etcd supports only bcrypt hashes. A user with another kind of hash will need a new password.
 		if !strings.HasPrefix(hash, "$2") {
 			hash = ""
 		}
+		// If root has no password, leave authentication disabled, so that an operator can set one.
 		if u.Name == kv.RootName && img.Enabled && hash != "" {
 			enabled[0] = 1
 		}
