@@ -37,8 +37,8 @@ func ByHand() Option { return OperatorManaged() }
 // Deprecated: use [JoinExisting].
 func Reserved() Option { return JoinExisting() }
 
-// Ballast is for programs that allocate memory and never use it, so that the garbage collector runs
-// less often. The argument is the size of this memory, which does not count towards [MemoryLimit].
+// Ballast excludes the given number of bytes from [MemoryLimit]. It is for programs with a heap ballast: a large, unused allocation
+// that makes the garbage collector run less often.
 //
 // Deprecated: set GOGC or call [runtime/debug.SetGCPercent] instead.
 func Ballast(bytes int64) Option { return func(c *config) { c.Ballast = bytes } }

@@ -33,8 +33,8 @@ type hostName struct {
 	ended  time.Time // when that lookup has ended; zero while it runs
 }
 
-// lookup is one DNS lookup of a hostName. The lookup continues after the connection attempt that started it has ended, because an
-// unreachable name server delays each lookup by seconds.
+// lookup is one DNS lookup of a host name. It can take seconds if a name server is down, so it may outlive the connection attempt that
+// started it.
 type lookup struct {
 	done chan struct{}
 	err  error

@@ -25,8 +25,8 @@ const (
 	retryOnConcord
 	// alwaysRetry is for idempotent writes.
 	alwaysRetry
-	// harmless is the retry policy for writes that do no damage if they run twice or late, such as lease renewals. Unlike with
-	// alwaysRetry, the final error does not warn that the write may have succeeded.
+	// harmless is the retry policy for writes that may safely run twice or late, such as lease renewals. Their errors omit the warning
+	// that the write may have succeeded.
 	harmless
 	// readOnly is the retry policy for reads, which are always retried. A read changes nothing, so its error message omits the note on
 	// whether the request has taken effect.
@@ -282,8 +282,9 @@ func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	return unavailable(fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown), kv.ErrUnavailable, unknown)
 }
 
-// finalError chooses the error to report when the client gives up on a call. It takes two errors: that of the final attempt, and the
-// most recent one with an unknown outcome (or nil).
+// finalError chooses the error to report when the client gives up on a call. The two error arguments are:
+//   - the error of the final attempt;
+//   - the error of the latest attempt that the server may have executed, or nil.
 func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 	switch {
 	case c.ctx.Err() != nil && unknown == nil:

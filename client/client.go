@@ -178,7 +178,7 @@ type Client struct {
 	ids     requestIDs
 	running sync.WaitGroup
 
-	// listMu must be held to replace the endpoint list in the field all. It also guards the following fields.
+	// listMu guards the fields below. It must also be held to replace the endpoint list, [Client.all].
 	listMu        sync.Mutex
 	refreshed     time.Time
 	loadEndpoints func() []string // nil without a profile

@@ -21,9 +21,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clusterCheck implements [Config.ClusterID] for one endpoint. gRPC can reconnect at any time without telling the client, so the check
-// must run between the choice of a connection and the sending of a request. gRPC calls [credentials.PerRPCCredentials] at exactly that
-// point, so clusterCheck implements this interface.
+// clusterCheck verifies that an endpoint belongs to the cluster [Config.ClusterID].
+//
+// gRPC can silently reconnect to a different server. So the check is a [credentials.PerRPCCredentials] hook, which gRPC calls for each
+// request after choosing the connection.
 type clusterCheck struct {
 	endpoint *endpoint
 	want     kv.ClusterID
@@ -142,8 +143,8 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout) // the transport removes the deadline of the request
 			defer cancel()
-			// The check uses a separate gRPC connection to the same address. This is safe: if another server has taken over the address
-			// meanwhile, conn is broken anyway.
+			// Verify the cluster ID over a separate gRPC connection to the same address. If that reaches a different server than conn
+			// did, the old server is gone and conn is unusable anyway.
 			if err := c.verify(ctx); err != nil {
 				_ = conn.Close() // it is unused
 				if status.Code(err) == codes.Unauthenticated {

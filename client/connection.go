@@ -81,7 +81,7 @@ func (c *connection) combine(
 	ctx context.Context, kind extension.ItemKind, encode func([]byte) []byte, decode func([]byte) bool, opts []grpc.CallOption,
 ) error {
 	caller := withoutTimeout(ctx)
-	// All calls on a stream share its headers, so a call with its own metadata or author must be a unary call.
+	// All calls on the shared stream have the same gRPC headers. A call that needs its own headers must be sent as a unary call.
 	_, hasMetadata := metadata.FromOutgoingContext(caller)
 	needsOwnHeaders := hasMetadata || wire.HasStatedFields(kv.AuthorOf(caller))
 	if needsOwnHeaders || caller.Err() != nil {
@@ -130,8 +130,8 @@ func (c *connection) currentStream() *combinedStream {
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// Avoid the mutex if there is nothing to do. Call number 1 must start the timer, and call number minCallsForStream must open the
-	// stream.
+	// While there is no stream, only two calls need the mutex. The first call starts the timer, and the one that reaches
+	// minCallsForStream opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}

@@ -54,7 +54,8 @@ type memberFinder struct {
 	changed chan struct{} // cluster has changed
 	started atomic.Bool   // the first call of refresh has ended
 
-	// origin is a configured endpoint that reaches a member without a proxy, or nil. Only [memberFinder.run] uses these three fields.
+	// These fields describe a configured endpoint that reaches a member without a proxy. The pointer is nil if there is none. Only
+	// [memberFinder.run] uses them.
 	origin         *endpoint
 	originIdentity identity
 	originIsLocal  bool
@@ -182,15 +183,15 @@ func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	return slices.Contains(toAddrs(m.ClientURLs), e.target)
 }
 
-// setOrigin reports whether the endpoint e is a direct connection to a member, and if so, saves e in f.origin. A connection is direct
-// if its remote address is one that the responding member advertises. Otherwise there is a proxy or NAT in between, which the client
-// must not bypass.
+// setOrigin reports whether the endpoint reaches a member directly. If so, it saves the endpoint in f.origin.
 func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Addr, list *pb.MemberListResponse) bool {
 	tcp, ok := remote.(*net.TCPAddr)
 	self := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == list.Header.MemberId })
 	if !ok || self < 0 {
 		return false
 	}
+	// If the member does not advertise the connection's remote address, there is a proxy or NAT in between. The client must not bypass
+	// it.
 	for _, addr := range toAddrs(list.Members[self].ClientURLs) {
 		if isAddress(ctx, addr, tcp) {
 			f.origin = e
@@ -202,14 +203,14 @@ func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Ad
 	return false
 }
 
-// isAddress reports whether remote is the client address that a member advertises. A loopback address with the same port also matches,
-// because a member that listens on all interfaces does not advertise its loopback address.
+// isAddress reports whether a connection's remote address matches a member's advertised client address.
 func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool {
 	host, port, err := net.SplitHostPort(advertised)
 	_, remotePort, _ := net.SplitHostPort(remote.String())
 	if err != nil || port != remotePort {
 		return false
 	}
+	// A member that listens on all interfaces is reachable through loopback, but does not advertise that address.
 	if remote.IP.IsLoopback() {
 		return true
 	}
@@ -254,8 +255,7 @@ func (f *memberFinder) configs(scheme string) []*Config {
 	return []*Config{own, &shared}
 }
 
-// connect returns an endpoint for the given address if the member with the given ID responds there, and otherwise nil. The endpoint
-// repeats this check before each new connection, because another cluster can take over the address.
+// connect returns a new endpoint for the address. It returns nil if the expected member does not respond there.
 func (f *memberFinder) connect(ctx context.Context, id identity, address string, cfg *Config) *endpoint {
 	verify := func(ctx context.Context) error {
 		if id.cluster != f.cluster.Load() {
@@ -271,6 +271,7 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 		return nil
 	}
 	e.learned = id
+	// Check the member's identity again before each new connection, because another cluster can take over the address.
 	e.verify = verify
 	e.conn.Load().Connect()
 	return e

@@ -12,13 +12,12 @@ import (
 const resultWindow = 64
 
 // requestIDs generates the IDs by which the store recognizes retried requests. Each consists of a client ID and a sequence number.
-//
-// The store remembers only resultWindow requests per client ID. If a new request would push out an unfinished one, it gets another
-// client ID.
 type requestIDs struct {
 	random func() [16]byte
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// The store remembers only the last resultWindow requests of each client ID. Using several client IDs keeps it from forgetting a
+	// request that is still running.
 	clients []*clientIDs
 }
 

@@ -21,8 +21,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// session contains the credentials of a client: either a configured token, or a password or JWT source together with the token from
-// the last login. All endpoints share one session. A nil session has no credentials.
+// session holds a client's credentials and its current token. All endpoints share one session. A nil session has no credentials.
 type session struct {
 	// user and password are immutable. user is empty if [Config.Token] is set.
 	user, password string
@@ -118,8 +117,7 @@ func (s *session) ensureLogin(ctx context.Context, e *endpoint) error {
 	return s.login(ctx, e, nil)
 }
 
-// login requests a new login token. The parameter old is the gRPC metadata with the old token. If
-// another call has already replaced this metadata, login does nothing.
+// login requests a new login token. Pass the gRPC metadata that contains the token to replace.
 func (s *session) login(ctx context.Context, e *endpoint, old *map[string]string) error {
 	select {
 	case s.loginLock <- struct{}{}:
@@ -131,6 +129,7 @@ func (s *session) login(ctx context.Context, e *endpoint, old *map[string]string
 			Message: "nothing was done: timeout while this call waited for another call to log in",
 		}
 	}
+	// A concurrent call may have logged in already.
 	if s.metadata.Load() != old {
 		return nil
 	}
@@ -159,8 +158,8 @@ func (e *endpoint) loginFailure(err error) error {
 	return failure
 }
 
-// replaceToken gets a new token from [Config.LoadToken], unless a concurrent call has already done so. Pass the gRPC metadata with the
-// token that has failed. The result is true if the session now has a different token.
+// replaceToken reloads a rejected token through [Config.LoadToken], and reports whether the token has changed. Pass the gRPC metadata
+// of the rejected call.
 func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool {
 	select {
 	case s.loginLock <- struct{}{}:
@@ -168,6 +167,7 @@ func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool
 	case <-ctx.Done():
 		return false
 	}
+	// A concurrent call may have replaced the token already.
 	if s.metadata.Load() != old {
 		return true
 	}

@@ -23,8 +23,8 @@ type stateWatch struct {
 
 	// known contains the keys that match the watch's filter, each in the version that was last yielded to the caller.
 	known map[string]keyVersion
-	// previous contains the last yielded value of each known key. It supplies the previous values for events that come from a range
-	// read instead of a watch. It is nil if the caller has not requested previous values.
+	// This map holds the last delivered value of each key, for events that arrive without a previous value. It is nil if the caller has
+	// not requested previous values.
 	previous map[string]*kv.KeyValue
 }
 
@@ -96,13 +96,13 @@ func (s *stateWatch) Apply(ctx context.Context, b kv.WatchBatch, listing bool) e
 	return nil
 }
 
-// omits reports whether the options NoPut or NoDelete of the watch request exclude ev. NoPut does not exclude the put events that list the
-// existing keys at the start of the watch.
+// omits reports whether the watch options NoPut and NoDelete filter out the event.
 func (s *stateWatch) omits(ev kv.Event) bool {
 	switch ev.Type {
 	case kv.DeleteEvent:
 		return s.req.NoDelete
 	case kv.PutEvent:
+		// The initial listing of the existing keys is delivered even with NoPut.
 		return s.req.NoPut && ev.Match != kv.MatchInitial
 	}
 	return false
@@ -128,8 +128,8 @@ func (s *stateWatch) record(ev *kv.Event) {
 	}
 }
 
-// Listed is called after all existing keys were read, and does nothing. The application learns that the list is complete from the empty
-// batch with which every watch starts.
+// Listed is called once all existing keys have been read. It has nothing to do: the watch sends an empty batch next, which tells the
+// application that the list is complete.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
 // findUnmatched turns the batch's delete events into puts for keys that still exist. These keys only looked deleted, because they have

@@ -6,8 +6,10 @@ import (
 	"time"
 )
 
-// timeoutContext is a context that ends with the cause errTimeout at its deadline. It starts its timer only when Done or Err is first
-// called. A successful call on a [combinedStream] calls neither method, and so saves the cost of this timer.
+// timeoutContext is a context with a deadline that starts its timer lazily, on the first call of Done or Err. Successful calls on a
+// [combinedStream] thus avoid the cost of this timer.
+//
+// After the deadline, its [context.Cause] is errTimeout.
 type timeoutContext struct {
 	parent   context.Context
 	deadline time.Time

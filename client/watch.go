@@ -74,8 +74,7 @@ type watch struct {
 	stopped      bool        // the caller has left its loop over the watch
 	parts        []kv.Event  // fragments of one response
 
-	// The channel yielded receives a signal after each batch. The signal restarts the timer for
-	// progress notifications; see [kv.WatchRequest.Progress].
+	// This channel is signaled after each batch, to restart the timer for progress notifications; see [kv.WatchRequest.Progress].
 	yielded chan struct{}
 	running sync.WaitGroup
 
@@ -149,8 +148,8 @@ func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 	if retry.WaitsForRate(ctx, err) {
 		return true
 	}
-	// A watch that was already running retries if it is rate-limited. This is expected after a cluster outage or a token suspension,
-	// because all watches of a client then reconnect at once.
+	// Do not end an established watch because of a rate limit. After an outage, for example, all watches reconnect at once and can
+	// easily hit the limit.
 	return f.opened && errors.Is(err, kv.ErrRateLimited)
 }
 

@@ -44,8 +44,8 @@ func (f *filler) below(path string) []string {
 	return f.names[from:to]
 }
 
-// value loads the named configuration setting into v, and reports whether the store has that setting. For example, "db" is read from
-// the key "db", or else from keys such as "db/port".
+// The method value loads one configuration setting into v, and reports whether the setting exists. For example, it reads "db" from the
+// key "db", or from keys such as "db/port".
 func (f *filler) value(v reflect.Value, name string) bool {
 	path := name + "/"
 	names := f.below(path)
@@ -81,8 +81,7 @@ func (f *filler) value(v reflect.Value, name string) bool {
 	return false
 }
 
-// fillPointer loads a configuration field of pointer type, and reports whether the callback has found a value. It works on a copy, so
-// the pointer's old target is never modified.
+// fillPointer lets the callback fill a copy of the value that p points to. If the callback returns true, p is set to point to the copy.
 func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	target := copyTarget(p)
 	found := fill(target.Elem())
@@ -92,9 +91,9 @@ func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	return found
 }
 
-// fields sets the fields of the struct v from the keys below path. The last argument lists the struct types that embed v, to prevent an
-// endless recursion.
+// fields loads the struct v from the keys under the given path. The last argument lists the struct types that embed v.
 func (f *filler) fields(v reflect.Value, path string, outer []reflect.Type) (found bool) {
+	// A type that embeds a pointer to itself would cause an endless recursion.
 	if slices.Contains(outer, v.Type()) {
 		return false
 	}

@@ -18,8 +18,8 @@ func decodeJSON(key string, data []byte, target any) error {
 	v, data := reflect.ValueOf(target).Elem(), withoutMark(data)
 	err := json.Unmarshal(data, target)
 	if err == nil {
-		// Update writes a changed list back as a whole, so a number that was rounded in a list would be stored rounded. Objects need no
-		// check, because only their changed fields are written.
+		// Check that decoding has lost nothing inside a list, for example by rounding a number. Update writes whole lists back, so it
+		// would store the loss. In objects, it writes only the changed fields.
 		err = checkExact(v, onlyLists(data))
 	}
 	if err != nil {
@@ -69,8 +69,8 @@ func checkExact(v reflect.Value, data []byte) error {
 	return checkDecoded(v, exact)
 }
 
-// checkDecoded returns an error if data was lost when JSON was decoded into v. This happens if a list is too long for a Go array, or if
-// a number is rounded. The second argument is a lossless decoding of the same JSON, with [json.Number].
+// checkDecoded returns an error if decoding JSON into v has lost data, for example by rounding a number. For comparison, pass the same
+// JSON decoded with [json.Decoder.UseNumber].
 func checkDecoded(v reflect.Value, exact any) error {
 	inInterface := false
 	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
@@ -112,7 +112,7 @@ func checkFloat(text string, bits int, inInterface bool) error {
 	if err != nil || !inInterface || strings.ContainsAny(text, ".eE") {
 		return err
 	}
-	// The target is an interface, so the application has not asked for a float. Do not silently round a large integer.
+	// Package json stores numbers in an interface{} as float64. Reject an integer that this would silently round.
 	if text != strconv.FormatFloat(n, 'f', -1, bits) {
 		return errors.New("an integer has too many digits for the type any; use an integer type or json.Number")
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// source describes the keys from which a [Binding] reads its value. The field ctx is kept because it can contain the identity of the
-// caller.
+// source describes the keys from which a [Binding] reads its value.
 type source struct {
+	// ctx is stored because it can carry the caller's identity.
 	ctx    context.Context
 	store  kv.Store
 	prefix string

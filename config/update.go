@@ -117,9 +117,9 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter
-		// Ignore case, like package json, but skip the exact names of other struct fields. Of several matches, take the last in sort
-		// order.
+		// Match names case-insensitively, like package json. Skip a name that belongs to another struct field.
 		if _, own := old[other]; other != name && !own && strings.EqualFold(other, name) && (!exists || other > found) {
+			// If several names match, the last one in sort order wins.
 			found, exists = other, true
 		}
 	}

@@ -115,12 +115,10 @@ func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) 
 	return l.ctx, nil
 }
 
-// participant is the text before the lease ID in the keys of a double barrier. It distinguishes
-// these keys from the keys of a lock.
+// This marker precedes the lease ID in each key of a double barrier, so that the key is not mistaken for a lock's key.
 const participant = "/participant-"
 
-// enter waits until enough participants have arrived at the barrier. Each participant creates a key with an empty value. The last one
-// to arrive writes the same ID to all these keys, which ends the wait. enter returns this ID.
+// enter waits until a full group of participants has arrived at the barrier. It returns the ID of this group.
 func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err error) {
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()
@@ -134,6 +132,7 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 			if err != nil || group != "" {
 				return err
 			}
+			// The last participant to arrive writes the group ID to everyone's key. Wait for that write.
 			w := kv.WatchRequest{Key: l.place.key, Start: at + 1, RequireLeader: true}
 			if err := waitEvent(ctx, b.store, w); err != nil {
 				return err

@@ -80,8 +80,8 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 		if err != nil {
 			return nil, 0, err
 		}
-		// The caller will watch for new jobs, starting at the revision of this loop's first read. Starting later could miss a job that
-		// becomes available while the loop runs.
+		// Return the revision of the first read. The caller watches from there, so it also sees jobs that become available during this
+		// loop.
 		if at == 0 {
 			at = res.Revision
 		}
@@ -110,10 +110,10 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 	}
 }
 
-// unclaimed returns the jobs in one page of the queue that no worker has taken. It also returns where the next page starts, or "" after
-// the last page. The results omit the queue's key prefix.
+// unclaimed finds the available jobs in one page of a queue. Pass a page of jobs and a page of job locks, both starting at the same
+// job.
 //
-// Both range results must start at the same job.
+// It also returns the start of the next page, or "" after the last page. All results omit the queue's key prefix.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
 	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed := map[string]bool{}
@@ -137,18 +137,18 @@ func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (fr
 	return free, next
 }
 
-// pageStartAfter returns where to continue listing jobs after the given entry. An entry with a slash, such as "a/b", belongs to a
-// nested queue. In that case, the listing skips all of "a/".
+// pageStartAfter returns where a listing of jobs continues after the given entry.
 func pageStartAfter(entry string) string {
 	parent, _, nested := strings.Cut(entry, "/")
 	if nested {
+		// An entry such as "a/b" belongs to a nested queue, so skip everything under "a/".
 		return string(kv.Prefix([]byte(parent + "/")))
 	}
 	return entry + "\x00"
 }
 
-// claimGrace is how long a stopping worker still waits for the response to its request to claim a job. It waits because a job that is
-// claimed and then abandoned counts as a failed attempt, as after a crash.
+// claimGrace is how long a worker that is shutting down waits for its pending request to take a job. Leaving at once could abandon the
+// job, which would count as a failed attempt.
 const claimGrace = time.Second
 
 // tryClaim tries to take one job of the queue for this worker. It returns nil if another worker has claimed or finished the job, or if

@@ -49,8 +49,8 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	return err
 }
 
-// checkEnded finds out who has deleted the job. It returns nil if it was this worker, whose response got lost. It returns [ErrLost] if
-// it was someone else.
+// checkEnded checks whether this worker has deleted the job, in a request whose response was lost. It returns [ErrLost] if someone else
+// has deleted the job.
 func (j *Job) checkEnded(ctx context.Context) error {
 	s := j.queue.store
 	claim := &j.lock.place
@@ -68,8 +68,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 	}
 	if released != 0 {
 		res, err := s.Range(ctx, kv.Range{Key: j.key(), Revision: released, KeysOnly: true})
-		// This worker would have deleted the job and its lock together. If the job still existed after the lock was gone, someone else
-		// has deleted it.
+		// This worker deletes a job and its lock in one transaction. So if the job has outlived the lock, someone else has deleted the
+		// job.
 		if len(res.KVs) > 0 {
 			return ErrLost
 		}
@@ -77,8 +77,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// The job is gone, but it is unknown who deleted it, for example because the history is compacted. So check this worker's lease: if
-	// the lease still exists, no other worker can have received the job.
+	// The history cannot tell who deleted the job, so check this worker's lease instead. As long as the lease exists, no other worker
+	// can have received the job.
 	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

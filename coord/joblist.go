@@ -43,8 +43,10 @@ type JobInfo struct {
 	//
 	// It is zero in other states, and if the time is unknown.
 	Since time.Time
-	// Worker names the host and the process of a running job. It is empty if the worker uses the HTTP API or an older version of this
-	// package, or if the quota for the queue's keys was full when the worker claimed the job.
+	// Worker names the host and the process of a running job. It is empty in these cases:
+	//   - The worker uses the HTTP API.
+	//   - The worker uses an older version of this package.
+	//   - The queue's storage quota was used up when the worker took the job.
 	Worker string
 	// Delay is the remaining delay of a delayed job.
 	Delay time.Duration
@@ -136,8 +138,8 @@ func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue,
 // job is waiting.
 func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
 	j := newJobInfo(entry, k, JobWaiting)
-	// Count the attempts for which no worker has reported a result. Each attempt increments the version of the job's key, and each
-	// reported result resets it to 1.
+	// Count the attempts that have no recorded result. The job's key starts at version 1, and each attempt increments it.
+	// Reporting a failure moves the job to a new key.
 	withoutResult := k.Version - 1
 	claim, claimed := claims[entry]
 	switch {

@@ -67,8 +67,7 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 // maxTried is the maximum number of leases that a new lock tries when it looks for one to share.
 const maxTried = 16
 
-// borrow returns an existing lease with this TTL that a new lock can share, or nil. It also reserves the new lock's key, which is
-// keyOf(lease ID). No other lock can use that key until [Lease.free] is called.
+// borrow returns an existing lease that a new lock can share, or nil. It reserves the lock's key until [Lease.free] is called.
 func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) *Lease {
 	t.mu.Lock()
 	k := t.byStore[s]

@@ -51,8 +51,8 @@ type Lease struct {
 	expires     time.Time
 	deadline    time.Time // when l.ctx is canceled
 	nextRenewal time.Time
-	// keys contains the lock keys that use this lease. A non-nil map value means that the lock was released, and its key must still be
-	// deleted from that store; see [Lease.free].
+	// This map has an entry for each lock key that uses the lease. The value is normally nil. If a released lock's key still needs to
+	// be deleted, the value is the store to delete it from; see [Lease.free].
 	keys map[string]kv.KV
 	// retired is true if this shared lease accepts no new locks; see [Lease.free].
 	retired bool
@@ -70,8 +70,8 @@ func NewLease(ctx context.Context, s kv.Leaser, ttl time.Duration) (*Lease, erro
 	return l, nil
 }
 
-// leaseFor finds or creates a shared lease for a lock. The callback must compute the lock's key from a lease ID. That key is reserved,
-// so that no other lock uses it.
+// leaseFor finds or creates a shared lease for a new lock, and reserves the lock's key. The callback must return that key for a given
+// lease ID.
 func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) (*Lease, error) {
 	ttl = cmp.Or(ttl, DefaultTTL)
 	if l := keepers.borrow(s, ttl, keyOf); l != nil {
@@ -84,8 +84,7 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start creates the lease in the store and starts renewing it. The optional callback computes a lock's key from the new lease ID; see
-// [Lease.reserve].
+// start creates the lease in the store and starts renewing it. Pass a nil callback unless the lease is for a lock.
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {
@@ -93,6 +92,7 @@ func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error 
 	}
 	l.id = res.ID
 	if keyOf != nil {
+		// Reserve the lock's key before other locks can share this lease.
 		l.reserve(keyOf(l.id))
 	}
 	if l.shared {

@@ -58,8 +58,7 @@ func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
 	return all, err
 }
 
-// listKeys returns the holders and waiters of the locks whose names start with the given prefix. keyPrefix selects the keys to scan:
-// pass the same prefix, optionally followed by "/".
+// listKeys returns the holders and waiters of all locks under keyPrefix. keyPrefix must equal prefix or prefix+"/".
 func listKeys(ctx context.Context, s kv.KV, keyPrefix, prefix string) ([]LockInfo, error) {
 	queues := map[string][]kv.KeyValue{}
 	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {

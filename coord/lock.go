@@ -253,10 +253,9 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 		return nil
 	}
 	err := l.deleteKey(ctx)
-	// If the lock key may still exist, delete it again at each lease renewal. It would never expire while other locks keep its lease
-	// alive.
+	// Even after a successful deletion, a delayed put can still create the lock's key.
 	keyMayRemain := err != nil || l.createUnknown
-	// Even a successful deletion is not final if the put that creates the key may still be in flight (l.createUnknown).
+	// Retry the deletion at each lease renewal. The key would not expire by itself, because other locks can keep its lease alive.
 	if keyMayRemain {
 		l.lease.free(ctx, l.place.key, l.place.store)
 	} else {

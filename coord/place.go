@@ -26,8 +26,8 @@ type place struct {
 	created kv.Revision
 }
 
-// before builds a request for the keys that joined the lock's queue up to the given revision, newest first. Revision 0 means no upper
-// bound.
+// The method before builds a range request for the lock's wait queue, newest key first. It excludes keys created after the given
+// revision; 0 means no limit.
 func (p *place) before(last kv.Revision, more int) *kv.Range {
 	prefix := []byte(p.name + "/")
 	r := &kv.Range{
@@ -153,11 +153,12 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The owner of keys[i] allows only n lock holders, and all n slots are taken. Wait for any of n keys to be deleted. One of them
-		// must be keys[i], because the limit goes away with it.
+		// The client that wrote keys[i] has limited the number of lock holders, and that limit is reached. Wait for a slot to become
+		// free.
 		if i < n {
 			return keys[:n]
 		}
+		// Also watch keys[i], because its limit no longer applies once it is deleted.
 		return append(slices.Clone(keys[:n-1]), keys[i])
 	}
 	return nil

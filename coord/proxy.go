@@ -103,8 +103,7 @@ func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	return own, err
 }
 
-// acquire joins the queue for the lock by creating a key for p.Lease with the given value, unless that key exists. It then waits up to
-// p.Wait for the lock.
+// acquire joins the lock's wait queue, and waits up to p.Wait for the lock. A client that is already in the queue keeps its place.
 func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, error) {
 	own, err := p.find(ctx, name)
 	if err != nil {
@@ -142,8 +141,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	}
 }
 
-// enter adds this client to the wait queue of a lock. Unlike [place.enter], it writes at most once, so one request ID is enough to
-// detect retries.
+// enter adds this client to the wait queue of a lock. It must write at most once, because the whole call has only one request ID for
+// detecting retries.
 func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	own.limit = limit(value)
 	if p.Wait == 0 {

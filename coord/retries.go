@@ -153,8 +153,9 @@ func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
 
-// beginMove cancels this worker's work on the job. Call it before moving the job to another key, where another worker can take it at
-// once. Use the returned context for the move, because ctx may now be canceled.
+// beginMove stops this worker's work on the job, which may cancel ctx. It returns a context for moving the job to another key.
+//
+// Call it before the move, because another worker can take the moved job at once.
 func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFunc) {
 	if j.workerKey == nil { // the worker of a Proxy has its contexts in another process
 		j.lock.cancel(ErrReleased)

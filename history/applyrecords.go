@@ -17,13 +17,14 @@ import (
 
 func isRecord(key []byte) bool { return bytes.HasPrefix(key, []byte(applyrecord.Prefix)) }
 
-// resolveRecord prepares an old metadata key of 'concord apply', so that an undo can write it back. It returns other keys unchanged.
+// resolveRecord returns the old key-value pair k in a form that an undo can write back. Only the metadata keys of 'concord apply' need
+// a conversion.
 func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	if k == nil || !isRecord(k.Key) {
 		return k
 	}
-	// In the stored value, revision 0 is short for k.ModRevision, which will change when the key is written back. Decode replaces each
-	// 0 with the actual revision.
+	// The stored value uses revision 0 to mean "this key's ModRevision". Writing the key back changes its ModRevision, so let Decode
+	// fill in the actual number first.
 	entries, err := applyrecord.Decode(k)
 	if err != nil || len(entries) == 0 {
 		return k
@@ -33,9 +34,9 @@ func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	return &resolved
 }
 
-// updateRecords updates the lists of keys that 'concord apply' manages, after an undo has reverted some keys at revision rev.
+// updateRecords runs after an undo, and updates the lists in which 'concord apply' tracks its keys. rev is the revision of the undo.
 //
-// Many users may not write these lists, so the update is not part of the undo's transaction.
+// The update uses separate transactions, because many users lack permission to write these lists.
 func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revision) error {
 	past := p.Request.To
 	if past == 0 {
@@ -91,7 +92,7 @@ func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[strin
 	return records, nil
 }
 
-// maxRecordReads limits the reads with which [Plan.permittedRecords] searches for key prefixes that the caller may access.
+// maxRecordReads limits the number of key prefixes that one call of [Plan.permittedRecords] tries to read.
 const maxRecordReads = 32
 
 func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision) (map[string]*kv.KeyValue, error) {
@@ -108,8 +109,8 @@ func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision
 	}
 }
 
-// restoredEntries computes the list of keys that 'concord apply' manages after an undo. Reverted keys get their entries from the
-// earlier list (record.Old). All other keys keep those of the current list (record.New).
+// restoredEntries returns the list of keys that 'concord apply' manages after an undo. record.Old must hold the list from before the
+// undone change, and record.New the current list.
 func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries []applyrecord.Entry, changed bool) {
 	find := func(key []byte) *Change {
 		if i, ok := slices.BinarySearchFunc(written, key, func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }); ok {
@@ -121,6 +122,7 @@ func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries
 	if err != nil {
 		return nil, false
 	}
+	// Drop the entries of the reverted keys. The loop below restores them from the old list.
 	entries = slices.DeleteFunc(current, func(e applyrecord.Entry) bool { return find(e.Key) != nil })
 	changed = len(entries) < len(current)
 	old, _ := decodeRecord(record.Old) // an invalid record owns no keys

@@ -76,8 +76,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// The schema may have rejected a deletion that is valid once the whole undo is done. Let p.Violations add those deletions
-			// to p.exempt, then retry.
+			// The schema may have rejected the deletion of a required key. An undo is allowed some of these deletions. Violations
+			// records them in p.exempt for the retry.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -115,8 +115,8 @@ func (c *Change) growth() (n int) {
 	return n
 }
 
-// mark returns a context that labels a transaction as part of an undo in the history. Pass 0 for the undo's first transaction, and that
-// transaction's revision for all later ones.
+// mark returns a context whose writes appear in the history as part of this undo. Pass the revision of the undo's first transaction, or
+// 0 if there is none yet.
 func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {
@@ -125,10 +125,10 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// If all reverted transactions belong to one change, such as an import, record that this undo reverts that change. p.Records is
-	// sorted newest first.
+	// A large change, such as an import, spans several transactions. Check whether all reverted transactions belong to the same change.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
+		// p.Records[0] is the newest of the reverted transactions.
 		author.Reverts = p.Records[0].Revision
 	} else if n > 0 && !slices.ContainsFunc(p.Changes, func(c Change) bool { return modRevision(c.New) >= p.Records[n-1].Revision }) {
 		author.Restores = p.Records[n-1].Revision - 1

@@ -20,8 +20,8 @@ type keyEvent struct {
 
 // keyUndo contains the history of one key for an undo: the changes to revert, and the other changes since then.
 type keyUndo struct {
-	// These are the key's changes, newest first, back to the oldest one that the undo reverts. They are split into those to revert and
-	// all the rest.
+	// The first list holds the key's changes that the undo reverts. The second holds all other changes since the oldest of them. Both
+	// are sorted newest first.
 	selected, others []keyEvent
 	current          *kv.KeyValue
 }
@@ -73,18 +73,18 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	return ""
 }
 
-// hidesKeys reports whether a key could have been created and deleted in the revisions [from, to] without a trace in the history. It
-// considers only ordinary keys, which have no lease or TTL.
+// hidesKeys reports whether the history lacks any revision of the given inclusive range. It checks only the history of keys without a
+// lease or TTL.
 func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
 }
 
-// originOf traces the value of a write back to the change that introduced it. For an undo or a repeated write, that is an earlier
-// change; for others, it is e itself. Pass the key's earlier states, oldest first.
+// originOf returns the write that first introduced the event's value. Pass the key's earlier states, oldest first.
 func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
 	}
+	// An undo or a retried write only repeats the value of an earlier write.
 	if target := max(e.author.Restores, e.author.Reverts-1); target > 0 {
 		for _, s := range slices.Backward(states) {
 			if s.revision <= target && restores(s) {
@@ -97,18 +97,17 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	return e
 }
 
-// repeats reports whether a second write of the same value looks like a retry of the first, judging by who made the two writes and
-// their messages.
+// repeats reports whether the later of two identical writes looks like a retry by the same client.
 func repeats(later, first *kv.Author) bool {
 	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
 		(later.Message == "" || later.Message == first.Message)
 }
 
-// Up to indexedKeys keys are looked up one by one in the index of the history. For more keys, readOthers sends a single range query.
+// indexedKeys is the maximum number of keys whose history is queried key by key. With more keys, one range query covers them all.
 const indexedKeys = 16
 
-// readOthers searches the history for the other changes of the given keys: the changes that this undo does not revert. The keys must be
-// sorted. It returns the revision ranges that are missing from the history.
+// readOthers loads the writes to the given keys that this undo does not revert. The keys must be sorted. It returns the revision ranges
+// that are missing from the history.
 func (p *Plan) readOthers(ctx context.Context, keys []*keyUndo) (gaps []kv.HistoryGap, _ error) {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k *keyUndo) bool {
 		return p.Request.Force || k.oldest().revision >= p.Request.Base || !k.needsRecords()

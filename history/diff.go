@@ -164,9 +164,10 @@ func (c *cursor) key() []byte {
 	return nil
 }
 
-// take returns the given key's state, or the reason why that state is unknown. Both results are zero if the key does not exist.
+// take returns the key's state, or the reason why it is unknown, and advances the cursor. Both results are zero if the key does not
+// exist.
 //
-// The cursor moves past the key. Do not skip keys: the argument must be <= [cursor.key].
+// The key must not come after the cursor's current key.
 func (c *cursor) take(key []byte) (k *kv.KeyValue, unknown kv.Omission) {
 	switch {
 	case len(c.kvs) > 0 && bytes.Equal(c.kvs[0].Key, key):

@@ -66,8 +66,8 @@ type Follower struct {
 	journal kv.History
 	query   kv.HistoryQuery
 	at      Position
-	// span is the number of revisions that the next batch covers. The history returns the newest record first, but a Follower returns the
-	// oldest first. It must therefore hold a whole batch in memory, and span limits the size of that batch.
+	// span is the number of revisions that the next batch covers. It limits memory use, because the whole batch must be loaded to put
+	// its oldest record first.
 	span kv.Revision
 	// gaps contains the gaps in the history that the previous query has found. The Follower remembers them so that it does not report
 	// them twice.
@@ -109,9 +109,9 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 		return Batch{}, err
 	}
 	for _, g := range slices.Backward(gaps) {
+		// A gap with Series 0 is skipped here, because resume() reports it.
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
-			// The caller already knows of these missing revisions, or has read past them. Gaps with g.Series == 0 are reported by
-			// resume().
+			// Do not report missing revisions that the caller already knows of, or has read past.
 			continue
 		}
 		if g.Reason == kv.GapMissing && g.Holder != "" {
@@ -240,8 +240,8 @@ type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }
 
-// fill completes p with history records that have expired on the queried member, but that another member still has. If that member is
-// unreachable, the records remain listed as missing in p.gaps.
+// fill asks other members for the history records that have expired on the queried member, and adds them to p. Records that it cannot
+// get stay listed in p.gaps.
 func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
 	others, ok := f.journal.(journals)
 	hasHolder := func(g kv.HistoryGap) bool { return g.Holder != "" }

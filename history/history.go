@@ -77,8 +77,8 @@ func modRevision(k *kv.KeyValue) kv.Revision {
 	return k.ModRevision
 }
 
-// sameExpiry is the difference up to which two expiry times count as equal. The tolerance is needed because a put can set only a TTL, and
-// not an exact expiry time.
+// sameExpiry is the tolerance for comparing expiry times. A restored key cannot get its exact old expiry time, because a put accepts
+// only a TTL.
 const sameExpiry = 2 * time.Second
 
 // equal reports whether two states of a key have the same value, the same lease and about the same expiry time.

@@ -41,8 +41,8 @@ type ownChange struct {
 // change. For example, after "A, B, C, undo, undo", the result is A.
 type lastChange struct {
 	empty Plan
-	// The search reads the history backwards, so it finds each undo before the original change. The field "open" lists the undos whose
-	// original change has not been found yet.
+	// This is a stack of the undos that the backward search has passed. An undo is popped when the search reaches the change that it
+	// reverted.
 	open []*ownChange
 	// seen contains the first revision of each change that the search has already examined. A change, such as an import, can span
 	// several revisions.
@@ -240,8 +240,8 @@ func (l *lastChange) revertsOwnChange(ctx context.Context, record *kv.HistoryRec
 	return len(found) > 0, err
 }
 
-// ownRecords returns the caller's own history records that match q. Pass the lowest revision that q selects; the history must be
-// complete from there on.
+// ownRecords returns the history records that match q and describe the caller's own changes. The last argument must be the lowest
+// revision that q selects.
 func (l *lastChange) ownRecords(ctx context.Context, q kv.HistoryQuery, first kv.Revision) (all []kv.HistoryRecord, _ error) {
 	q.Series, q.Own, q.NoChanges, q.Limit = keySeries, true, true, kv.MaxHistoryLimit
 	for page, err := range Pages(ctx, l.empty.store, q) {

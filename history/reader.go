@@ -25,8 +25,8 @@ type Reader struct {
 	page    kv.PastRangeResult
 	unknown map[string]kv.Omission
 	gaps    []kv.HistoryGap
-	// The field "hidden" is a gap in the history that can make reads incomplete, or nil. A key that was deleted during the gap can be
-	// missing from reads of earlier revisions.
+	// This is a range of missing history records that may have caused a read to miss keys, or nil. A key that was deleted in this range
+	// can have left no trace.
 	hidden *kv.HistoryGap
 }
 
@@ -58,7 +58,8 @@ func (r *Reader) Range(ctx context.Context, read kv.Range) (kv.RangeResult, erro
 	return res, err
 }
 
-// Txn implements [kv.KV]. It uses the journal for a transaction that consists only of reads at given revisions.
+// Txn implements [kv.KV]. It can read compacted revisions from the change history on disk. For that, t must contain only reads, each
+// with an explicit revision.
 func (r *Reader) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	res, err := r.store.Txn(ctx, t)
 	if !errors.Is(err, kv.ErrCompacted) || len(t.Compare) > 0 ||
@@ -93,8 +94,8 @@ func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 
 // Err returns an error that wraps [kv.ErrHistoryGap] if earlier reads may have missed keys because the history is incomplete.
 //
-// A range read can miss keys with a lease or TTL even if Err returns nil. To detect that, check whether [Reader.Missing] reports a gap
-// in [kv.SeriesBusy].
+// Err does not always notice when a range read has missed keys with a lease or TTL. If these keys matter, check [Reader.Missing] for a
+// gap whose Series is [kv.SeriesBusy].
 func (r *Reader) Err() error {
 	unknown, gaps := r.Missing()
 	r.mu.Lock()
@@ -184,8 +185,8 @@ func (r *Reader) load(ctx context.Context, read *kv.Range, start []byte) error {
 	return err
 }
 
-// noteMissing records in r what the history could not tell about the keys in [first, last). It collects the keys whose past state is
-// unknown, and the gaps in the history. If last is nil, the range has no upper bound.
+// noteMissing records where the history of a key range is incomplete, so that [Reader.Missing] can report it. The end of the range is
+// exclusive, and nil means no end.
 func (r *Reader) noteMissing(first, last []byte) {
 	for _, u := range r.page.Unknown {
 		if bytes.Compare(u.Key, first) >= 0 && (last == nil || bytes.Compare(u.Key, last) < 0) {

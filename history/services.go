@@ -71,9 +71,9 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// An instance without a lease or TTL needs a health check, or it would never be removed when it fails. Make an exception if it had
-	// none of the three before the undo.
+	// This instance will never expire, so only a health check could remove it when it fails.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
+	// Do not demand a health check if the instance had neither a check nor an expiry before the undo.
 	return !hasNeither
 }
 

@@ -113,8 +113,9 @@ type Plan struct {
 	// Keys that already have this state are not written.
 	Changes []Change
 	Skipped []Skipped
-	// Gaps lists the revision ranges that are missing from the history. A gap normally prevents the undo, because unknown changes may
-	// have happened in it. Gaps that affect only heartbeats, locks and similar keys ([kv.SeriesBusy]) are tolerated.
+	// Gaps lists the revision ranges that are missing from the history. They normally prevent the undo, because they may hide changes.
+	//
+	// The undo can still proceed if only records of heartbeats, locks and similar keys are missing; see [kv.SeriesBusy].
 	Gaps []kv.HistoryGap
 	// Recorded is false if the history is disabled. The state to restore then comes from the old revisions that the store has in memory.
 	Recorded bool
@@ -125,8 +126,8 @@ type Plan struct {
 	exclude []string
 	memory  budget
 	leases  map[kv.LeaseID]bool // whether the lease exists
-	// These two fields describe the same moment, in cluster time and on the local clock. Both are zero unless the undo involves a key
-	// with a TTL.
+	// These are readings of the cluster's clock and the local clock, taken at the same moment. Both are zero unless the undo involves a
+	// key with a TTL.
 	now       kv.Time
 	clockRead time.Time
 	// oldRecords caches which keys 'concord apply' managed at the undo's target revision. It is nil until first use.
@@ -264,8 +265,8 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 		return LeaseEnded, nil
 	}
 	if k.Expires != 0 && p.clockRead.IsZero() {
-		// Get the current cluster time with a write whose condition is never true. A read would return the time of the last log
-		// entry, which can be hours old.
+		// Get the cluster's current time by sending a write that changes nothing. A read would return the time of the last log entry,
+		// which can be hours old.
 		res, err := p.store.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: k.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}},
 		})

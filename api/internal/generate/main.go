@@ -69,8 +69,8 @@ type generator struct {
 	// schemas maps the name of each type to its OpenAPI schema. The field types maps the same names to the Go types.
 	schemas *yaml.Node
 	types   map[string]reflect.Type
-	// extraTags contains the additional struct tags from [wire.ExtraTags]. The map "unused" contains those that have not been applied
-	// to a struct field yet.
+	// Both maps start with the struct tags from [wire.ExtraTags]. A tag is deleted from the second map once it has been applied to a
+	// field.
 	extraTags, unused map[string]reflect.StructTag
 	errs              []error
 }

@@ -136,8 +136,8 @@ func (s *Server) answerInDomain(r *response, labels []string, domain string) (ex
 	return false
 }
 
-// answerService answers a query for [TAG.]NAME.service.DOMAIN. A tag that matches no instance does not cause NXDOMAIN. The tag may
-// still be valid, because its instances may just be down.
+// answerService answers a query for [TAG.]NAME.service.DOMAIN. An unknown tag does not cause NXDOMAIN, because the instances with that
+// tag may just be down.
 func (s *Server) answerService(r *response, labels []string, domain string) (exists bool) {
 	tag, name := cutLast(labels)
 	return s.addService(r, name, strings.Join(tag, "."), domain) ||
