@@ -17,21 +17,20 @@ type election struct {
 	// ElectionTimeout. The timer restarts at each contact with a leader, and when this member's term or role changes.
 	timeout, timerStart int64
 
-	// campaignAt is when this member plans to start an election early, before the election timeout expires. It is 0 if there is no such
-	// plan, or if a leader is known.
-	//
-	// The field "attempts" counts these early elections. Each attempt doubles the wait, up to the election timeout.
+	// campaignAt is when this member plans to campaign without waiting for the election timeout. It is 0 if there is no such plan, or
+	// if a leader is known.
 	campaignAt int64
-	attempts   int
+	// This counts the campaigns that did not wait for the election timeout. Each one doubles the wait before the next, up to that
+	// timeout.
+	attempts int
 
 	// lostLeader is the ID of the leader whose connection was closed. Messages that it sent earlier may still arrive. They are ignored
 	// until the time lostUntil.
 	lostLeader uint64
 	lostUntil  int64
 
-	// replayTo is the commit index at the start of the process. This member campaigns only after it
-	// has applied the entry at this index. An earlier campaign would make raft read all unapplied
-	// entries. Also, if this member won, it could not serve requests yet.
+	// replayTo is the commit index at startup. The member does not campaign until it has applied this index: it could not serve
+	// requests yet, and campaigning makes raft read all unapplied entries.
 	replayTo uint64
 
 	leaderlessSince int64  // when this member started, or last lost its leader
@@ -43,8 +42,8 @@ type election struct {
 	noVoteUntil int64
 }
 
-// startElections schedules this member's first election attempt after its start. A sole voter tries at once. Several voters try one
-// after the other, within a few heartbeat intervals. Each attempt begins with a pre-vote, so it does not disturb an existing leader.
+// startElections schedules this member's first election attempt after its start. The attempt begins with a pre-vote, so it does not
+// disturb an existing leader.
 func (c *Core) startElections(seed uint64) {
 	c.election.random = seed
 	c.election.leaderlessSince = c.now
@@ -57,6 +56,7 @@ func (c *Core) startElections(seed uint64) {
 	if c.options.ReadLease && c.storage.last > 1 {
 		c.election.noVoteUntil = c.now + c.leaseDuration()
 	}
+	// The voters take turns, to avoid a split vote.
 	wait := (1 + c.campaignOrder(raft.None)) * int64(c.options.HeartbeatInterval)
 	c.election.campaignAt = max(c.election.noVoteUntil, c.now+wait) + c.randomUpTo(int64(c.options.HeartbeatInterval)/2)
 }
@@ -192,7 +192,7 @@ func (c *Core) wouldBeBadLeader() bool {
 	if c.conf.isOnlyVoter(c.id) {
 		return false
 	}
-	// A leader resigns when it is isolated or cannot commit; see [Core.checkLeadership]. That problem may still exist.
+	// A member that has recently stepped down as leader may still be isolated or unable to commit; see [Core.checkLeadership].
 	hasResigned := c.state.Resigned != 0 && c.now-c.state.Resigned < resignMemory*int64(c.options.ElectionTimeout)
 	if hasResigned {
 		return true
@@ -249,12 +249,7 @@ func (c *Core) checkLeaderless() {
 	c.failPendingChange(ErrNoLeader)
 }
 
-// transferLeader transfers leadership to peer, or to the best successor if peer is 0. A
-// follower forwards the request to the leader.
-//
-// The leader gives up its read lease for the rest of the term, even if the transfer seems to fail.
-// The message that tells the other member to campaign can arrive late, so that member can still
-// become leader at any time.
+// transferLeader transfers leadership to peer, or to the best successor if peer is 0. A follower forwards the request to the leader.
 func (c *Core) transferLeader(peer uint64) {
 	c.observeRaft()
 	if !c.isLeader() {
@@ -269,6 +264,8 @@ func (c *Core) transferLeader(peer uint64) {
 	if peer == c.id || !c.conf.isVoter(peer) {
 		return
 	}
+	// Give up the read lease for the rest of the term. Even if the transfer seems to fail, a delayed MsgTimeoutNow can still make the
+	// peer leader.
 	c.lease.ended = true
 	c.state.LeaseUntil = 0
 	c.tenure.target = peer

@@ -11,13 +11,11 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet applied, oldest first. All of
-// groups[:sent] were sent in the same term.
-//
-// Batches are applied in order. If one is lost in a leader change, all batches sent after it are lost too.
+// groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet applied, oldest first.
 type groupQueue struct {
 	groups []*Group
-	sent   int
+	// The batches in groups[:sent] were all sent in the same term. If a leader change loses one of them, it loses the later ones too.
+	sent int
 	// A follower numbers the batches of commands that it forwards to the leader, from 1 in each term. lastStream is the last number
 	// used, and streamTerm is the term in which it was used.
 	lastStream, streamTerm uint64
@@ -28,8 +26,8 @@ type groupQueue struct {
 	lastAbandoned uint64
 }
 
-// maxGroupAge is how long a batch of commands may wait to enter the log. An older batch is dropped, because it could be executed twice.
-// The client may have retried elsewhere, and duplicates are reliably detected for only five minutes.
+// maxGroupAge is how long a batch of commands may wait to enter the log. It must stay well below the five minutes for which duplicate
+// requests are detected. Otherwise a request that the client has retried elsewhere could run twice.
 const maxGroupAge = time.Minute
 
 func (c *Core) isTooOld(g *Group) bool { return c.now-g.CreatedAt >= int64(maxGroupAge) }
@@ -191,9 +189,7 @@ func (c *Core) sendGroup(g *Group) {
 	c.sendPayload(c.state.Leader, transport.Append, m.encode())
 }
 
-// checkForwardedGroups detects commands that were lost on their way to the leader. A follower forwards commands in numbered batches
-// ([Group]). If none was applied for two heartbeat intervals, the follower asks which number the leader expects next. After the
-// response, it resends the lost batches.
+// checkForwardedGroups detects commands that were lost on their way to the leader.
 func (c *Core) checkForwardedGroups() {
 	c.failOldUnsentGroups()
 	q := &c.queue
@@ -202,6 +198,7 @@ func (c *Core) checkForwardedGroups() {
 		return
 	}
 	q.resendAt = c.now + 2*int64(c.options.HeartbeatInterval)
+	// An empty message asks the leader which batch of commands it expects next. The answer tells us what to resend.
 	question := forwardMessage{term: c.state.Term, incarnation: c.incarnation}
 	c.sendPayload(c.state.Leader, transport.Append, question.encode())
 }

@@ -80,8 +80,8 @@ func (c *Core) checkLeadership() {
 	}
 	cutOffTooLong := cutOff && !d.within(cutOffLimit, t.unchallengedAt)
 	cannotCommit := !d.within(commitLimit, t.progressAt)
-	// Wait one election timeout before transferring the leadership, so that the health reports of all members can arrive. The first
-	// report alone could lead to the wrong successor. There is no need to wait if this leader has found a fault in itself.
+	// A leader with a fault of its own hands over at once. Any other leader first collects health reports for one election timeout, so
+	// that it picks the right successor.
 	isCertain := c.hasLocalFault() || !d.within(1, t.unchallengedAt)
 	mayTryAgain := !d.within(retryInterval, t.transferAt)
 
@@ -123,15 +123,14 @@ func (c *Core) updateTenure() {
 	}
 }
 
-// hasLocalFault reports whether this member is out of memory, or has a fault from [Replica.SetFault]. These two faults are certain.
-// Other faults can be false alarms, caused by high load or by a delayed health report.
+// hasLocalFault reports whether this member has a fault that cannot be a false alarm: it is out of memory, or [Replica.SetFault] has
+// reported one.
 func (c *Core) hasLocalFault() bool { return c.detector.externalFault() != NoFault || c.state.Paused }
 
 // isOutranked reports whether another voter is healthier than this member, and so would be a better leader; see [grade].
-//
-// It returns false if the whole cluster seems overloaded: the other voters are slow too, and this member has no local fault.
 func (c *Core) isOutranked() bool {
 	own := c.detector.gradeOf(c.id)
+	// If the other voters are slow too, the cluster is probably overloaded, and a new leader would not help.
 	mayBeLoad := !c.hasLocalFault() && c.detector.othersAreSlow()
 	if own == gradeReachesAll || mayBeLoad {
 		return false

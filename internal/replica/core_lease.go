@@ -25,16 +25,15 @@ type leasePromise struct {
 	until        int64  // end of the promise
 }
 
-// leaseDuration returns the duration of a read lease. It is the election timeout minus two safety
-// margins. The first margin is one tick, because timers may expire up to a tick early. The second
-// is 1/8 of the election timeout, because the clock rates of the members may differ.
+// leaseDuration returns the duration of a read lease, which is a little shorter than the election timeout.
 func (c *Core) leaseDuration() int64 {
+	// Timers may fire one tick early, and the members' clock rates may differ by up to 1/8.
 	return int64(c.options.ElectionTimeout - c.options.TickInterval - c.options.ElectionTimeout/8)
 }
 
-// wantsLease reports whether this leader should use a read lease. A leadership transfer rules out the lease for the rest of the term.
-// The lease is also off while the disk is stalled, because a stall leads to a transfer.
+// wantsLease reports whether this leader should use a read lease.
 func (c *Core) wantsLease() bool {
+	// A stalled disk leads to a leadership transfer, and a lease is unsafe once a transfer has started.
 	return c.options.ReadLease && !c.lease.ended && !c.state.DiskStalled
 }
 

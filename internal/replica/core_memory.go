@@ -64,8 +64,8 @@ type memoryState struct {
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// snapshotFrom is the lowest index of a snapshot that the leader may send to this out-of-memory peer. Older snapshots may be too
-	// large. It is 0 until the leader requests a new snapshot for the peer.
+	// This out-of-memory peer may only be sent snapshots with an index >= snapshotFrom, because older ones may be too large. 0 means
+	// that no snapshot has been requested for it yet.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -111,21 +111,21 @@ func (c *Core) room() int64 {
 	return room
 }
 
-// announcedMemory returns the memory size in bytes that this member reports to its peers in a [noticeMessage]. Normally, this is the
-// size of its state. A member that is paused for lack of memory reports its available memory instead.
+// announcedMemory returns the size in bytes that this member reports to its peers in a [noticeMessage].
 func (c *Core) announcedMemory() uint64 {
 	if c.state.Paused {
+		// A member that is out of memory reports how much it could hold, so that the leader can send a snapshot that fits.
 		return uint64(max(c.room(), 0))
 	}
 	return uint64(max(c.memory.Size, 1))
 }
 
-// recordMemory stores the memory report of another member. Normally, m.memory is the size of that member's replicated state, in bytes.
-// If that member is paused for lack of memory, m.memory is its available memory instead. Older versions of Concord send 0.
+// recordMemory stores the memory size that another member has reported.
 func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	p := c.peer(from)
 	size := int64(min(m.memory, maxNumber))
 	if m.condition.paused {
+		// A member that is out of memory reports how much it could hold, not how much it uses.
 		p.memory.room = size
 		return
 	}
@@ -206,7 +206,8 @@ func (c *Core) checkPause() {
 		m.peakSize = m.Size
 	}
 	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool { return id != c.id && slices.Contains(*c.state.withRoom, id) })
-	// If the others form a majority, a member with full memory pauses, so that they can keep accepting puts.
+	// A member whose memory is full stops applying entries if the others form a majority without it. The cluster can then keep
+	// accepting puts.
 	dispensable := m.Full && c.state.OthersHaveRoom
 	outgrown := m.leaderSize > max(m.Limit, m.Size)
 	// Stay paused if applying the log would build a state that is too large for this member's memory.
@@ -225,8 +226,7 @@ func (c *Core) commitsWithoutPaused() bool {
 	return isNewLeader || c.isMajority(storesWithoutPause)
 }
 
-// withhold reports whether to drop the outgoing message m because its receiver is out of memory. Only entries and snapshots are
-// dropped; Raft resends them later. Nothing is dropped if the leader needs the receiver for a majority.
+// withhold reports whether to drop an outgoing message because its receiver is out of memory. Raft resends the data later.
 func (c *Core) withhold(m *raftpb.Message) bool {
 	to := m.GetTo()
 	isSnapshot := m.GetType() == raftpb.MsgSnap
@@ -234,6 +234,7 @@ func (c *Core) withhold(m *raftpb.Message) bool {
 	if !carriesData || !c.detector.isPaused(to) {
 		return false
 	}
+	// Keep sending to a voter that the leader needs for a majority.
 	if c.conf.isVoter(to) && !c.commitsWithoutPaused() {
 		return false
 	}
@@ -243,8 +244,8 @@ func (c *Core) withhold(m *raftpb.Message) bool {
 	return true
 }
 
-// checkPausedPeers lets the leader help members that have stopped applying entries for lack of memory. It sends each of them a snapshot
-// as soon as one fits into that member's memory. It also updates State.NeededPaused and State.PausedRoom.
+// checkPausedPeers lets the leader help members that are paused for lack of memory. It sends each a snapshot as soon as one is small
+// enough.
 func (c *Core) checkPausedPeers() {
 	c.state.NeededPaused = raft.None
 	c.state.PausedRoom = 0
@@ -333,15 +334,15 @@ func (c *Core) dropWaitingTasks() {
 	c.tasks.waiting = nil
 }
 
-// skipTo installs a snapshot from the leader, although the local log already contains the snapshot's last entry. The raft library would
-// ignore such a snapshot. So skipTo updates the storage itself, and restarts the raft node. Later log entries are kept, because this
-// member has acknowledged them.
+// skipTo jumps ahead to a snapshot whose last entry is already in the local log. It keeps the later log entries, because this member
+// has acknowledged them.
 func (c *Core) skipTo(s SnapshotInfo) {
 	c.tasks.waiting = nil
 	c.useSnapshot(s)
 	c.writes.hardState.Commit = max(c.state.Commit, s.Index)
 	c.storage.conf = s.ConfState
 	c.storage.startCommit = c.writes.hardState.Commit
+	// The raft library would ignore a snapshot that the log already covers, so restart it from the updated storage.
 	if err := c.startRaft(); err != nil {
 		panic(fmt.Sprintf("replica: start raft at snapshot %d: %v", s.Index, err))
 	}

@@ -41,8 +41,8 @@ type Peer struct {
 	// Fault is NoFault if the member works. FailedFor is the time since this leader last saw the member work.
 	Fault     Fault
 	FailedFor time.Duration
-	// AbsentFor is the age of the member's latest health report, or 0 if none is known. Members forward each other's reports, so this
-	// leader can know a report from before its election.
+	// AbsentFor is the age of the member's latest health report, or 0 if none is known. The report may have been relayed by another
+	// member, and may predate this leader's election.
 	AbsentFor time.Duration
 	Departure Departure
 	// Unlinked lists the working voters to which this member has a broken link: large messages are lost in at least one direction. It

@@ -79,8 +79,7 @@ func (c *Core) successor() (best uint64, standing Standing) {
 	return best, standing
 }
 
-// observeLeader records a failure of the previous leader whenever the leader changes; see [setbacks]. It records nothing if the
-// previous leader had announced its shutdown or removal.
+// observeLeader counts an unannounced leader change as a failure of the previous leader; see [setbacks].
 func (c *Core) observeLeader() {
 	previous, current := c.election.lastLeader, c.state.Leader
 	if current == raft.None || current == previous {

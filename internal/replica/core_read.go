@@ -17,8 +17,8 @@ type readRequest struct {
 	sent    bool
 	attempt uint64
 	sentAt  int64
-	// This field is the sequence number of the first ReadIndex request that was sent for this read. Retries have higher numbers. Any
-	// response with this number or a higher one can serve the read.
+	// This is the number of the first ReadIndex attempt for the current read. A response with a lower number belongs to an earlier
+	// read.
 	first uint64
 
 	// waitingForCommit contains read requests of followers that this leader can answer after it has

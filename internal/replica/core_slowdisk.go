@@ -56,10 +56,11 @@ func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
 	}
 }
 
-// finishComparison compares the speed of the leader's disk with that of each voter, and updates the voters' scores. Call it when the
-// log write with the number seq is durable. It ignores writes whose duration was not measured.
+// finishComparison records which voters have completed a log write much faster than the leader. Call it when the leader's write with
+// the number seq is durable.
 func (c *Core) finishComparison(seq uint64) {
 	d := &c.comparison
+	// Only one write is timed at once. Ignore the others.
 	if d.writeSeq == 0 || seq != d.writeSeq {
 		return
 	}

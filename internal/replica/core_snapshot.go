@@ -116,13 +116,13 @@ func (c *Core) neededEntries() (indexes []uint64) {
 	return indexes
 }
 
-// truncateLog removes the log entries up to the oldest snapshot on disk. It keeps entries that a lagging member still needs, if they
-// fit into catchUpBytes. If the disk is damaged or full, it removes those entries too.
+// truncateLog removes the log entries up to the oldest snapshot on disk.
 func (c *Core) truncateLog() {
 	first := c.snapshots.oldest + 1
 	damaged := c.detector.externalFault() == FaultDamaged
 	lacksSpace := c.detector.externalFault() == FaultFull || c.snapshots.failed
 	if !damaged && !lacksSpace {
+		// Keep the entries that a lagging member still needs, unless it is too far behind.
 		for _, i := range c.neededEntries() {
 			if i >= c.storage.first && c.storage.bytesFrom(i) <= c.catchUpBytes() {
 				first = min(first, i)
@@ -215,15 +215,13 @@ func (c *Core) snapshotReceived(from uint64, header []byte, s SnapshotInfo) erro
 	return nil
 }
 
-// offerSnapshot passes a received snapshot to raft. raft switches to the configuration of the
-// snapshot immediately, so no older configuration change may be applied afterwards. offerSnapshot
-// therefore does nothing until all committed configuration changes are applied.
+// offerSnapshot passes a received snapshot to raft, if that is safe now.
 func (c *Core) offerSnapshot() {
 	m := c.snapshots.offered
 	if m == nil {
 		return
 	}
-	// This member may have the only copy of the writes that the leader lacks. The snapshot would replace them.
+	// Refuse the snapshot if the leader lacks entries that this member has committed. It could overwrite the only copy of them.
 	if c.state.LostIndex != 0 {
 		c.snapshots.offered = nil
 		return
@@ -232,6 +230,8 @@ func (c *Core) offerSnapshot() {
 		c.offerWhilePaused(m)
 		return
 	}
+	// Apply pending configuration changes first. raft adopts the snapshot's configuration at once, and an older change must not be
+	// applied on top of it.
 	if c.tasks.hasChange() {
 		return
 	}
@@ -242,9 +242,8 @@ func (c *Core) offerSnapshot() {
 	_ = c.node.Step(m)
 }
 
-// readdressSnapshot makes a snapshot from an earlier leader look as if the current leader had sent it: it replaces the sender and the term
-// in the MsgSnap. Otherwise raft would ignore the message, and a snapshot transfer that outlasts a term would never succeed. This is safe,
-// because a snapshot contains only committed entries, which every later leader has too.
+// readdressSnapshot makes a snapshot from an earlier leader look as if the current leader had sent it. raft ignores messages from old
+// terms, so a transfer that outlasts a term would be wasted.
 func (c *Core) readdressSnapshot() {
 	m := c.snapshots.offered
 	if m == nil {
@@ -253,6 +252,7 @@ func (c *Core) readdressSnapshot() {
 	s := c.node.BasicStatus()
 	hasNewerLeader := m.GetTerm() < s.GetTerm() && s.Lead != raft.None && s.Lead != c.id
 	if hasNewerLeader {
+		// This is safe: a snapshot contains only committed entries, which every later leader has too.
 		m.From = new(s.Lead)
 		m.Term = new(s.GetTerm())
 	}

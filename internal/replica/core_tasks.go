@@ -43,9 +43,9 @@ func (t Task) endsWithChange() bool {
 	return n > 0 && t.Entries[n-1].GetType() != raftpb.EntryNormal
 }
 
-// diskSize returns the approximate size of a log entry on disk, rounded up to whole sectors. The sum of these sizes triggers the next
-// snapshot. With the rounding, many small entries trigger it sooner, so a restart has fewer entries to read.
+// diskSize estimates the size of a log entry on disk, to decide when the next snapshot is due.
 func diskSize(e *raftpb.Entry) int64 {
+	// Round up, so that many tiny entries trigger a snapshot sooner. A restart then has fewer entries to read.
 	const sector = 512
 	return (int64(entryBytes(e)) + sector - 1) / sector * sector
 }

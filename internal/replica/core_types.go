@@ -58,8 +58,7 @@ const (
 	// InputSetReadLease sets Options.ReadLease to the value of Input.OK. A read lease that this member has already granted stays valid:
 	// the member keeps its promise not to vote.
 	InputSetReadLease
-	// InputAdvanceTime: if this member is the leader, it advances the cluster time to
-	// at least Time. Tests use this to reach deadlines.
+	// InputAdvanceTime moves the leader's clock for log entry timestamps forward to Input.Time. Tests use it to make deadlines expire.
 	InputAdvanceTime
 	// InputFault reports a fault of this member that the Raft code cannot detect itself, such as a full disk. Input.ID contains the
 	// [Fault].
@@ -279,8 +278,8 @@ type State struct {
 	// Resigned is the time at which this member last gave up the leadership because it was isolated or could not commit. It uses the
 	// same clock as Input.Now; 0 means never.
 	Resigned int64
-	// Yielded is the time at which this member last began to give up the leadership because of a problem. The problem is a local fault,
-	// or voters that it cannot reach. The time uses the same clock as Input.Now; 0 means never.
+	// Yielded is when this member last began to give up the leadership because of a local fault or unreachable voters. It uses the
+	// clock of Input.Now; 0 means never.
 	Yielded int64
 	// Stuck means that this member has unapplied entries in its log, and has applied none for five election timeouts.
 	Stuck bool
@@ -294,8 +293,8 @@ type State struct {
 	// NeededPaused is normally 0. If this leader's quorum depends on voters that are paused for lack of memory, it is the ID of one
 	// such voter.
 	NeededPaused uint64
-	// PausedRoom is the largest state, in bytes, that one of the out-of-memory voters could hold; see [Memory.Room]. It is 0 if no
-	// voter is paused for lack of memory. Only the leader sets it.
+	// PausedRoom is the highest [Memory.Room] among the voters that are paused for lack of memory, in bytes, or 0 if there are none.
+	// Only the leader sets it.
 	PausedRoom int64
 	// LostIndex is the index of an entry that this member has committed, but that a later leader does not have. Normally there is no
 	// such entry, and LostIndex is 0.
@@ -307,8 +306,8 @@ type State struct {
 	withRoom   *[]uint64 // the members that have room for more data; a pointer keeps State comparable
 }
 
-// ClusterTime returns the cluster time of a leader in milliseconds. now is the current time
-// on the clock of Input.Now. The next log entry gets the returned time or a later one.
+// ClusterTime returns the timestamp, in milliseconds, that this leader would give a new log entry. Later entries never get a lower one.
+// Pass the current time on the clock of Input.Now.
 func (s *State) ClusterTime(now int64) int64 { return max(s.minTime, (now+s.timeOffset)/1e6) }
 
 // HasVote reports whether a member is a voter. In a joint configuration, the previous voters also have a vote.
@@ -316,8 +315,8 @@ func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// FailedAsLeader reports whether this member has a stalled disk or has recently lost the leadership. The current leader may not know
-// this, for example after a restart. Pass the current time on the clock of Input.Now.
+// FailedAsLeader reports whether this member has a stalled disk or has recently lost the leadership. Pass the current time on the clock
+// of Input.Now.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.

@@ -36,8 +36,8 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Record a follower's response even if checkMessage rejects it below, so that the leader keeps sending entries. A follower whose
-	// log conflicts with the leader's needs those entries to notice the conflict; see checkCommitted.
+	// Record the response even if it is invalid, so that the leader keeps sending entries. They let a follower notice that its log has
+	// diverged; see checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}

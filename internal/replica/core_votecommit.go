@@ -31,14 +31,14 @@ func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	m.RejectHint = new(term)
 }
 
-// commitAppliedEntry advances this member's commit index with the help of the vote request or response m. The message names a log entry
-// that its sender has applied. If this member's log contains the same entry, commitAppliedEntry commits the log up to it. This is safe,
-// because two Raft logs that contain the same entry are equal up to that entry.
+// commitAppliedEntry lets a member without a leader advance its commit index. The vote message m names an entry that its sender has
+// applied, which must therefore be committed.
 func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 	status := c.node.BasicStatus()
 	if status.Lead != raft.None || m.GetCommit() <= status.GetCommit() {
 		return
 	}
+	// Our log must contain the same entry. By Raft's log matching property, all earlier entries then match too.
 	term, err := c.storage.Term(m.GetCommit())
 	if err != nil || term != m.GetRejectHint() {
 		return

@@ -73,8 +73,8 @@ func (c *Core) hasShortTimer() bool {
 	return leaderMayChange || hasWork
 }
 
-// isRemoved reports whether this member has applied its own removal from the cluster. A restart resets the result to false; see
-// logWrites.storableCommit.
+// isRemoved reports whether this member has applied its own removal from the cluster. The member forgets this when it restarts;
+// logWrites.storableCommit explains why.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 
 func (c *Core) heartbeatTicks() int {

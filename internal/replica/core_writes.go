@@ -156,9 +156,9 @@ func (c *Core) saveConfiguration() {
 	}
 }
 
-// FinalWrite returns the log write that stores the latest commit index during a clean shutdown. necessary is false if the log already
-// contains that index. Call FinalWrite when no log write is running; queued writes that never started may be discarded. Do not call
-// Step afterwards.
+// FinalWrite returns the log write that saves the commit index at a clean shutdown, or false if it is already saved.
+//
+// No log write may be running, but queued ones may be dropped. Do not call Step afterwards.
 func (c *Core) FinalWrite() (b Batch, necessary bool) {
 	b.State = c.storage.log.State()
 	commit := c.writes.storableCommit()

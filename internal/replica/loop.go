@@ -49,9 +49,9 @@ func (r *Replica) runCore() error {
 	}
 }
 
-// takeOutput sets the wall-clock time for new log entries, and returns the result of [Core.Take]. The clock is read this late so that
-// the timestamp of a write is never earlier than the start of its request.
+// takeOutput returns the work that the Raft logic has requested; see [Core.Take].
 func (r *Replica) takeOutput() Output {
+	// Read the clock as late as possible, so that no write gets a timestamp from before its request started.
 	r.core.wall = r.cfg.Wall()
 	return r.core.Take()
 }
@@ -101,10 +101,9 @@ func (r *Replica) stepRequests() (stepped bool) {
 }
 
 // dispatch hands the messages, log writes and other work in o to the goroutines that execute them.
-//
-// It first publishes o.State, from which local reads learn that this member's read lease has ended. This must precede the messages,
-// because a message can let another member become leader.
 func (r *Replica) dispatch(o Output) {
+	// Publish the state before sending messages. Local reads must see that our read lease has ended before a message lets another
+	// member become leader.
 	r.publishState(o.State)
 	r.snapshots.installing.Store(r.core.isInstalling())
 	for _, m := range o.Messages {

@@ -106,9 +106,8 @@ func (r *Replica) Applied() uint64 { return r.progress.applied.Load() }
 // Term returns the current term. It is faster than Status.
 func (r *Replica) Term() uint64 { return r.state.Load().Term }
 
-// AdvanceTime advances the cluster time to at least ms milliseconds if this member is the leader.
-// Tests use it to make deadlines expire. It returns before the time has changed, so the next log
-// entry may still have an earlier time.
+// AdvanceTime lets tests make deadlines expire. On a leader, it moves the clock for log entry timestamps forward to ms milliseconds. It
+// is asynchronous, so the next entry may still get an earlier time.
 func (r *Replica) AdvanceTime(ms int64) { r.inbox.put(Input{Kind: InputAdvanceTime, Time: ms}) }
 
 // Changed returns a channel that is closed at the next change of the term, leader, role, configuration or [State.LostIndex].

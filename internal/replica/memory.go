@@ -15,7 +15,7 @@ func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 	limit := r.memoryLimit.Load()
 	size := announced.neededMemory()
 	fits := limit == 0 || size <= limit
-	// A member that is paused for lack of memory accepts any size if the cluster needs this member for a majority.
+	// If the cluster needs this out-of-memory member for a majority, accept even a snapshot that is too large.
 	isNeeded := s.Paused && !s.OthersHaveRoom
 	if fits || isNeeded {
 		return nil

@@ -55,8 +55,7 @@ func appendGroup(dst []byte, g encodedGroup) []byte {
 	return append(dst, g.data...)
 }
 
-// payloadTime returns the cluster time and the wall-clock time in the data of a normal entry or
-// configuration change, and the rest of the data.
+// payloadTime splits the data of a log entry into its monotonic timestamp, its wall-clock time, and the rest.
 func payloadTime(data []byte) (time, wall int64, rest []byte, err error) {
 	size := payloadHeader
 	if len(data) > 0 && data[0] == wallVersion {

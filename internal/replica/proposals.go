@@ -82,8 +82,7 @@ func (r *Replica) Pending() (count int, bytes int64) {
 	return r.proposals.count, r.proposals.bytes
 }
 
-// add appends a copy of cmd to the current batch of commands. cmd may wait up to the given delay for the batch to grow. The boolean
-// result tells the caller to wake the Raft loop. It is true for the first command of a batch, and at 16, 32, 64, … commands.
+// add appends a copy of cmd to the current batch of commands. It returns true if the caller must wake the Raft loop.
 func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, err error) {
 	w = newWaiter(&p.waiters)
 	p.mu.Lock()
@@ -103,12 +102,14 @@ func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, 
 	if n == 1 {
 		g.group.CreatedAt = p.coreTime()
 	}
+	// The first command decides how long the batch waits for more commands.
 	if delay > 0 && n == 1 {
 		g.delay = time.AfterFunc(delay, func() { p.delayPassed(g) })
 	}
 	if delay > 0 && g.delay != nil {
 		return w, false, nil
 	}
+	// A command without a delay ends the wait for the whole batch.
 	wasDelayed := g.endDelay()
 	hasDoubled := n >= 16 && n&(n-1) == 0
 	return w, wasDelayed || n == 1 || hasDoubled, nil

@@ -229,8 +229,7 @@ func (s *raftStorage) evict() {
 		s.head++
 	}
 	if s.head > len(s.cache)/2 {
-		// More than half of the entries in the array are evicted, so copy the rest to a new array. This costs less than one pointer
-		// copy per evicted entry. Do not shift them in place: slices returned by the method Entries still use the old array.
+		// Copy the remaining entries to a new array. Shifting them in place would corrupt the slices that Entries() has returned.
 		s.cache = append(make([]*raftpb.Entry, 0, 2*(len(s.cache)-s.head)), s.cache[s.head:]...)
 		s.head = 0
 	}

@@ -219,18 +219,17 @@ func (r *Replica) Stopped() bool { return r.running.ctx.Err() != nil }
 
 func (r *Replica) stopped() <-chan struct{} { return r.running.ctx.Done() }
 
-// Propose replicates a copy of cmd. It returns the result of the state machine, which can be an
-// error value, when this member has applied cmd. The returned error is an error of the replica. If
-// it wraps ErrOutcomeUnknown, cmd may have been executed; otherwise it was not.
+// Propose replicates a copy of cmd, and waits until this member has applied it. The first result comes from the state machine, and may
+// itself be an error value.
+//
+// If Propose fails with ErrOutcomeUnknown, cmd may have been executed. Any other failure means that it was not.
 func (r *Replica) Propose(ctx context.Context, cmd []byte) (any, error) {
 	value, _, err := r.ProposeTimed(ctx, cmd, 0)
 	return value, err
 }
 
-// ProposeTimed is like Propose, but also returns the command's [Timing]. The Timing is nil unless [Replica.SetTiming] has enabled it.
-//
-// A nonzero delay lets the command wait for others to share its log entry. The first command of a batch sets the waiting time. A
-// command without a delay ends the wait.
+// ProposeTimed is like Propose, but also returns the command's [Timing], or nil if [Replica.SetTiming] is off. With a nonzero delay,
+// the command may wait for other commands to share its log entry.
 func (r *Replica) ProposeTimed(ctx context.Context, cmd []byte, delay time.Duration) (any, *Timing, error) {
 	if len(cmd) > r.cfg.Options.MaxCommandBytes {
 		return nil, nil, ErrTooLarge

@@ -159,17 +159,15 @@ func decodeRaftHeader(e envelope) raftHeader {
 }
 
 // forwardMessage carries a numbered batch of commands ([Group]) from a follower to the leader.
-//
-// A message without commands has a special meaning:
-//   - If stream == 0, it asks which batch the leader expects next.
-//   - If stream > 0, it cancels all batches up to that number.
 type forwardMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower
-	stream      uint64 // numbers the groups that this incarnation forwards in this term, from 1
-	seq         uint64 // see Group.Seq
-	count       uint64 // see Group.Count
-	data        []byte // see Group.Data
+	// In a message without commands, the number 0 asks which batch the leader expects next. Any other number cancels all batches up to
+	// that one.
+	stream uint64 // numbers the groups that this incarnation forwards in this term, from 1
+	seq    uint64 // see Group.Seq
+	count  uint64 // see Group.Count
+	data   []byte // see Group.Data
 }
 
 func (m forwardMessage) encode() []byte {

@@ -35,8 +35,7 @@ const (
 // failure detector sets the term to 0.
 func isHealthMessage(e envelope) bool { return e.readUint64() == healthTerm }
 
-// readHealthKind reads the first two fields of a message of the failure detector: the term, which is always 0, and the kind of the
-// message. The function that decodes this kind of message reads the remaining fields.
+// readHealthKind consumes the header of a failure detector message, and returns the message's kind.
 func (e *envelope) readHealthKind() healthKind {
 	e.readUint64() // healthTerm
 	return healthKind(e.readUint64())
@@ -47,8 +46,10 @@ func (e *envelope) readHealthKind() healthKind {
 type noticeMessage struct {
 	condition condition
 	applied   uint64
-	// memory is normally the size of the sender's replicated state, in bytes. A sender that is paused for lack of memory reports its
-	// available memory instead; see [Core.announcedMemory]. Older versions of Concord send 0.
+	// The meaning of this size, in bytes, depends on the sender:
+	//   - A member normally sends the size of its state machine.
+	//   - A member that is paused for lack of memory sends the size that it could hold.
+	//   - An older version of Concord sends 0.
 	memory uint64
 }
 
@@ -72,8 +73,7 @@ type probeMessage struct {
 	minSize int // the sender pads the message with zeros to this number of bytes
 }
 
-// encode serializes m. The age of each health report in m is computed from the parameter "now", which is the sender's current
-// [Core.runTime].
+// encode serializes the message. Pass the current [Core.runTime], which is needed to compute the age of each health report.
 func (m probeMessage) encode(now int64) []byte {
 	b := startPayload(wireForward, m.minSize, healthTerm, uint64(kindProbe), unusedField, unusedField, uint64(len(m.reports)))
 	for _, r := range m.reports {
@@ -82,8 +82,8 @@ func (m probeMessage) encode(now int64) []byte {
 	return b[:max(m.minSize, len(b))]
 }
 
-// decodeProbe returns the health reports in a probe message. The message contains the age of each report, which is converted to a local
-// timestamp. For this, now must be the current value of [Core.runTime].
+// decodeProbe returns the health reports in a probe message. Pass the current [Core.runTime], which is needed to turn their ages into
+// local timestamps.
 func decodeProbe(e envelope, now int64) ([]report, error) {
 	e.readUint64() // unusedField
 	e.readUint64() // unusedField

@@ -128,10 +128,9 @@ func waitForAlert(ctx context.Context, raw net.Conn) {
 	_, _ = io.CopyN(io.Discard, raw, alertBytes) // ends with an error
 }
 
-// logRejection logs a rejected connection. It logs a TLS error, such as an unknown certificate, as
-// a warning the 1st, 2nd, 4th, 8th, … time. It logs all other cases at the debug level, because
-// other errors are normal. For example, port scans cause them.
+// logRejection logs a rejected connection.
 func (s *Splitter) logRejection(remote net.Addr, err error) {
+	// Most rejections are harmless, such as those from port scans.
 	level := slog.LevelDebug
 	if isTLSError(err) {
 		if invalid, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(invalid.UnverifiedCertificates) > 0 {
@@ -145,6 +144,7 @@ func (s *Splitter) logRejection(remote net.Addr, err error) {
 		} else {
 			record()
 		}
+		// Warn only about the 1st, 2nd, 4th, 8th, … TLS error.
 		if n := s.rejected.Add(1); n&(n-1) == 0 {
 			level = slog.LevelWarn
 		}

@@ -16,11 +16,9 @@ type Callers struct {
 	Check func(context.Context) error
 }
 
-// Registrar wraps s so that only authenticated callers can send gRPC messages larger than [StreamWindow]. The check runs before the
-// message is received.
+// Registrar wraps s so that gRPC messages larger than [StreamWindow] are received only from authenticated clients.
 //
-// Smaller messages pass without authentication, for two reasons. Clients must be able to send a login request. And an invalid request
-// must get the same error as in etcd.
+// Small messages are not checked, so that logins work and invalid requests get the same errors as in etcd.
 func (c Callers) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, c.wrapUnary, c.wrapStream)
 }
@@ -108,7 +106,8 @@ func (i *Parser) awaitMessage(ctx context.Context, n int64) (large bool) {
 		i.mu.Lock()
 		c := i.calls[stream]
 		if c == nil || c.complete || c.announced.count >= n {
-			// If a later message is already arriving, this one was small: flow control would have paused the client during a large one.
+			// If message n+1 has already started, message n must have been small. Flow control would have stopped the client in the
+			// middle of a large one.
 			large = c != nil && c.large != nil && c.announced.count == n
 			i.mu.Unlock()
 			return large

@@ -16,10 +16,8 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 )
 
-// These constants limit the memory for decoding gRPC messages. The server decodes a message before
-// it authenticates the caller, and the decoded message can be much larger: an empty transaction
-// operation has 2 bytes when encoded, and more than 100 bytes when decoded. The server therefore
-// checks large messages before it decodes them.
+// These limits are checked before a gRPC message is decoded. Decoding can make a message 50 times larger, and happens before the client
+// is authenticated.
 const (
 	// maxListMessage is the maximum size of a watch request. The limit is necessary because the
 	// request contains a list of filters, which becomes ten times as large when it is decoded. By

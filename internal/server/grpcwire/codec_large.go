@@ -67,10 +67,9 @@ func hasLargeValues(r *pb.RangeResponse) bool {
 // Field numbers of etcdserverpb.RangeResponse and mvccpb.KeyValue.
 const fieldKvs, fieldValue protowire.Number = 2, 5
 
-// marshalSharingValues encodes r without copying its values, so the values must not change
-// afterwards. It encodes the key-value pairs after the other fields of r, and each value after the
-// other fields of its pair. This is valid because protobuf allows any order of fields.
+// marshalSharingValues encodes r without copying its values, so the values must not change afterwards.
 func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error) {
+	// Encode the key-value pairs last. Protobuf allows any order of fields.
 	pairs := r.Kvs
 	r.Kvs = nil
 	head, err := proto.Marshal(r)

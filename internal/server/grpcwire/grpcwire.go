@@ -11,11 +11,10 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 )
 
-// StreamWindow and ConnWindow are the sizes of the HTTP/2 flow control windows. gRPC still enlarges
-// the window of a stream for a large message. The server does not use gRPC's dynamic window sizes,
-// because gRPC would then send a ping for nearly every request. That would cost two additional
-// packets per call.
+// These are the sizes of the HTTP/2 flow control windows. Setting them turns off gRPC's automatic window tuning, which sends a ping for
+// nearly every request.
 const (
+	// gRPC still enlarges a stream's window for a message that exceeds this size.
 	StreamWindow = limits.LargeMessage
 	ConnWindow   = 16 << 20
 )

@@ -16,12 +16,10 @@ import (
 // the sources that the comments in this package name.
 var testedVersions = []string{"1.85"}
 
-// Internals decides whether the server may rely on gRPC's internals. This is safe only with a tested gRPC version, but a program that
-// embeds Concord chooses its own version.
-//
-// An untested version turns off three features: delaying large requests, measuring stream queues, and batching responses. Calls and
-// incomplete messages are still counted, because that only requires reading HTTP/2 frames.
+// Internals guards the code that depends on gRPC's internals. A program that embeds Concord may use a gRPC version that we have not
+// tested.
 type Internals struct {
+	// With an untested gRPC version, the server does not delay large requests, measure stream queues or batch responses.
 	tested bool
 	log    *slog.Logger
 	// noStreamID is set if reading an HTTP/2 stream ID from gRPC's unexported fields has failed. The memory of queued messages is then
@@ -32,8 +30,7 @@ type Internals struct {
 // NewInternals returns the accessor for gRPC's unexported state. Pass grpc.Version as the version. NewInternals logs an error if
 // Concord has not been tested with that version of gRPC.
 func NewInternals(version string, log *slog.Logger) *Internals {
-	// Compare only the major and minor version. For differences between patch releases, it is enough that this package checks gRPC's
-	// internals at run time.
+	// Ignore the patch version. We rely on this package's run-time checks to catch changes in a patch release.
 	minor := version[:max(0, strings.LastIndexByte(version, '.'))]
 	in := &Internals{tested: slices.Contains(testedVersions, minor), log: log}
 	if !in.tested {

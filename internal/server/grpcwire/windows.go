@@ -54,8 +54,8 @@ func (i *Parser) sendWindows() error {
 	return err
 }
 
-// delayWindows uses HTTP/2 flow control to pause a client's large message until the server has memory for it. p is the data that the
-// server is about to send. The result is p without the WINDOW_UPDATE frames for paused messages. These frames are sent later.
+// delayWindows pauses large client messages until there is memory for them. It returns the outgoing data without their HTTP/2
+// WINDOW_UPDATE frames, which are sent later.
 func (i *Parser) delayWindows(p []byte) []byte {
 	var kept []byte
 	done := 0 // number of bytes of p that were examined and copied to kept
@@ -96,8 +96,7 @@ func (i *Parser) announceMessage(c *pendingCall, size int64) {
 	}
 }
 
-// admitMessage tries to reserve memory for an incoming message of the given size. If none is free, it returns false and keeps waiting
-// in the background. Once it gets the memory, it sends the given WINDOW_UPDATE frame, which lets the client continue.
+// admitMessage reports whether the client may send the rest of a large message now. It tries to reserve the memory for it.
 func (i *Parser) admitMessage(stream uint32, size int64, window []byte) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -109,6 +108,7 @@ func (i *Parser) admitMessage(stream uint32, size int64, window []byte) bool {
 		i.setReservation(c, r)
 		return true
 	}
+	// Wait for memory in the background. Then send the WINDOW_UPDATE frame, which lets the client continue.
 	ctx, cancel := context.WithCancel(context.Background())
 	m := c.large
 	m.cancel = cancel

@@ -76,9 +76,9 @@ const (
 func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit int64) {
 	n, most := l.connections.Add(1), int64(l.opts.Connections)
 	if !l.addresses.acquire(address, 0) {
-		// This client address has too many connections, so close some and try again. A closed connection still counts until its
-		// goroutine ends. So for the second attempt, raise the limit by the number of connections just closed.
+		// This client address has too many connections, so close some and try again.
 		closed := l.open.shedAtAddress(address, max(l.cfg.Connections/2, closeBatch))
+		// The closed connections still count until their goroutines end, so allow that many extra.
 		if !l.addresses.acquire(address, closed) {
 			return causeAddress, int64(l.cfg.Connections)
 		}

@@ -138,8 +138,8 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, s)
 }
 
-// endsWithContext lists the gRPC methods whose handlers return as soon as their context is canceled. After a cancellation, serveStream
-// waits only for these handlers. Other handlers can stay blocked in SendMsg until the stream is closed.
+// endsWithContext lists the gRPC methods whose handlers return as soon as their context is canceled. Waiting for any other handler is
+// unsafe, because it can be stuck in SendMsg.
 var endsWithContext = map[string]bool{
 	"/etcdserverpb.Watch/Watch":          true,
 	"/etcdserverpb.Lease/LeaseKeepAlive": true,

@@ -8,11 +8,8 @@ import (
 	"time"
 )
 
-// incompleteLimit limits the total memory of partly received client messages. Per-caller limits do not help here, because the caller is
-// unknown until gRPC has buffered the whole message.
-//
-// Above the limit, the server closes gRPC connections and HTTP/1 requests. It starts with the highest value of (buffered bytes * age),
-// so fast clients are closed last.
+// incompleteLimit limits the total memory of partly received client messages; see closeLargest. Per-user limits cannot do this, because
+// the user is unknown until the whole message has arrived.
 type incompleteLimit struct {
 	// Set by newIncompleteLimit, then read only.
 	max     int64 // bytes; 0 is no limit
@@ -26,8 +23,8 @@ type incompleteLimit struct {
 	sources map[*Source]struct{} // all sources that have had incomplete messages
 }
 
-// minAge is added to a message's age in the score (bytes * age) by which [incompleteLimit] picks clients to disconnect. Without it, a
-// huge new message would score 0. It must be small, so that stalled clients still go first.
+// minAge is added to the age of each partly received message. Clients are disconnected in order of bytes * age, so a huge new message
+// would otherwise be ignored. Keep it small, so that stalled clients go first.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {

@@ -65,8 +65,8 @@ func (l *loginLimiter) addFailure(t *callerTable, key uint64) {
 	p.extra++
 }
 
-// backOff returns how long logins are rejected or delayed after count failed logins. The result is 0 while count < free. It then starts
-// at the minimum (least), and doubles with each failure up to the maximum (most).
+// backOff returns how long logins are rejected or delayed after the given number of failures. The first few failures are free; after
+// that, the time doubles with each one.
 func backOff(count, free int64, least, most time.Duration) time.Duration {
 	over := count - free
 	if over < 0 {

@@ -83,10 +83,10 @@ func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 // Transferred records that the whole request has arrived. After this call, the client can no longer count as too slow in sending it.
 func (r *Reservation) Transferred() { r.transferred.Store(true) }
 
-// shareOf returns how much of the pool a reservation of the given size takes. Normally this is the size itself. It is scaled up when
-// memory is scarce: if only half of the pool's memory is really available, each reservation counts twice.
+// shareOf returns how much of the pool a reservation of the given size takes.
 func (p *Pool) shareOf(size int64) int64 {
 	if left := p.largest.Load(); left > 0 && left < p.max {
+		// Memory is scarce. For example, if only half of the pool is really available, each reservation counts twice.
 		size = int64(float64(size) * float64(p.max) / float64(left))
 	}
 	return min(size, p.max)

@@ -57,8 +57,8 @@ type sender struct {
 	from  gate.Origin
 }
 
-// verifiedToken is the cached result of verifying a token. verifiedToken.key identifies the token's owner in the callerRegistry.
-// verifiedToken.mark is the short ID of an access token ([kv.TokenID.Mark]), or 0 for other tokens.
+// verifiedToken caches the result of verifying a token. It holds the owner's key in the callerRegistry, and the token's short ID
+// ([kv.TokenID.Mark]). The ID is 0 unless the token is an access token.
 type verifiedToken struct{ key, mark uint64 }
 
 // callerRegistry tracks the clients that have recently sent requests to the server.

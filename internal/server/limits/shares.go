@@ -141,10 +141,10 @@ func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	return closed
 }
 
-// shed closes connections of the caller s, in order to free the given number of bytes of memory. If the caller has many connections
-// that each use little memory, shed closes the newest ones. Otherwise it closes the connection that uses the most memory.
+// shed closes connections of one client, aiming to free the given number of bytes.
 func (t *connTable) shed(s *callerShare, size int64) (closed int) {
 	if len(s.conns) > closeBatch && int64(len(s.conns))*connMemory > s.largestBytes {
+		// The memory is spread over many small connections, so closing only the largest would not help.
 		closed = t.closeBusy(s.conns, size)
 	} else if t.abort(s.largest) {
 		closed = 1

@@ -127,8 +127,8 @@ func (u *connUsage) bytes() int64 {
 	return connMemory + u.calls.Load()*CallMemory + u.watches.Load()*watchMemory + u.other.Load()
 }
 
-// needsDescriptor reports whether the process is running out of file descriptors. The highest descriptor numbers are reserved for files
-// and peer connections. The result is true if the client connection c has received such a number.
+// needsDescriptor reports whether the process is running out of file descriptors, judging by the descriptor number of the new
+// connection.
 func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 	s, ok := c.(syscall.Conn)
 	if !ok || t.descriptors <= 0 {

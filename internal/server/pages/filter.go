@@ -172,11 +172,10 @@ func (a *requestFilter) isCrossSite(r *http.Request) bool {
 	return router.IsFromOtherSite(r)
 }
 
-// hasOnlyCertificate reports whether a JSON gateway request has a client certificate but no token, while authentication is on. Such a
-// request cannot be authenticated, because the gateway ignores the certificate's name (CVE-2018-16886).
-//
-// Unlike etcd, Concord accepts a request that has both a certificate and a token.
+// hasOnlyCertificate reports whether a JSON gateway request tries to authenticate with a client certificate alone. The gateway does not
+// support that (CVE-2018-16886).
 func (a *requestFilter) hasOnlyCertificate(r *http.Request) bool {
+	// Unlike etcd, Concord accepts a request that has both a certificate and a token.
 	if !strings.HasPrefix(r.URL.Path, gateway.Prefix) || !a.cfg.AuthEnabled() || r.Header.Get("Authorization") != "" {
 		return false
 	}

@@ -16,10 +16,9 @@ import (
 // the health status. A change of the leader also starts a check.
 const healthInterval = time.Second
 
-// HealthService implements gRPC's health checking protocol. It reports the status of /readyz for
-// each gRPC service of the server, and for the empty service name. The exception is the service
-// grpc.health.v1.Health: its status is always SERVING, so that clients can check whether the
-// process runs.
+// HealthService implements gRPC's health checking protocol. It reports the same status as /readyz.
+//
+// To check only that the process runs, ask for the service grpc.health.v1.Health, which is always SERVING.
 type HealthService struct {
 	*health.Server
 	ready *Readiness
