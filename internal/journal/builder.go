@@ -19,8 +19,8 @@ var errRecordTooLarge = errors.New("a revision is larger than its share of the j
 type builder struct {
 	j    *Journal
 	file vfs.File
-	// This field describes the blocks that are already in the file. written.extent can be outdated; use [builder.snapshot] to get its
-	// current value.
+	// This field describes the blocks that are already in the file. Its [extent] can be outdated; [builder.snapshot] computes the
+	// current one.
 	written segment
 	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with errRecordTooLarge.
 	maxSize int64
@@ -217,8 +217,8 @@ func (b *builder) endRecord(large [][]byte) {
 	}
 }
 
-// writeBlock writes the current block to the file, unless the block is empty. The block's values are those in the buffer b.values,
-// followed by those in "large", which were too large to be copied into the buffer.
+// writeBlock writes the current block to the file, unless the block is empty. The argument holds any trailing values that were too
+// large to copy into the block's buffer.
 func (b *builder) writeBlock(large [][]byte) {
 	if b.err != nil || len(b.records) == 0 {
 		return

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// disablesName is the file that lists each time the change history was disabled and thereby erased, oldest first. The list contains
-	// only commands that this member has applied, because members do not copy the file from each other.
+	// disablesName is the file that logs each time the change history was turned off, oldest first. Members do not share this file, so
+	// it lists only commands that this member has applied.
 	disablesName = "disabled.json"
 	maxDisables  = 1000
 )

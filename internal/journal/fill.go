@@ -109,8 +109,7 @@ func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	return copied
 }
 
-// Missing returns the ranges of records that this journal lacks, and that [Journal.Fill] must copy from other members. Gaps in the
-// records of frequent, automatic writes ([kv.SeriesBusy]) are ignored. Missing fails if id is not the journal's current
+// Missing returns the ranges of records that [Journal.Fill] must still copy from other members. id must be the journal's current
 // [machine.History.ID].
 func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 	s, err := j.snapshot()
@@ -121,6 +120,7 @@ func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 		return nil, kv.Errorf(kv.FailedPrecondition, "this member does not have the history %x", id)
 	}
 	for _, g := range s.gaps {
+		// Records of frequent, automatic writes, such as heartbeats, are not required.
 		if !g.expired && g.series.Public() != kv.SeriesBusy {
 			missing = append(missing, ListRequest{ID: id, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
 		}
@@ -148,8 +148,7 @@ func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers 
 	mayExist := false // a peer has some of the records, or its answer is unusable
 	for _, p := range peers {
 		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
-		// The peer may still have purged values, which must be filtered out of the copy. Skip the peer if this member no longer knows
-		// which values those are.
+		// The peer may not have erased all purged values yet. Copy from it only if this member still knows which values to leave out.
 		_, purgesKnown := h.PurgesAfter(l.Purged)
 		if err != nil || !purgesKnown {
 			mayExist = true
@@ -203,8 +202,7 @@ func (j *Journal) markExpired(id uint64, g gap) {
 	j.publishStats()
 }
 
-// copyFile copies the missing records g from a peer's file, and returns how many it has added. The argument "purged" is the number of
-// purge commands that the peer has completed.
+// copyFile copies missing records from a peer's file, and returns how many it has added.
 func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g gap) (records uint64, err error) {
 	series, id, _, ok := parseSegmentName(f.Name)
 	if !ok || series != g.series {
@@ -220,6 +218,7 @@ func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g
 	j.mu.Lock()
 	h := j.position.History
 	j.mu.Unlock()
+	// The peer may not have completed all purge commands yet. Apply the remaining ones to the copy.
 	purges, complete := h.PurgesAfter(purged)
 	s, err := j.loadSegment(name, id, series)
 	if err != nil || s.empty() {

@@ -10,9 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// AheadError means that the journal (the change history on disk) contains a change that the Raft log lacks. This proves that the member
-// has lost acknowledged log entries. A change reaches the journal only after its entry is committed and durable in the member's own
-// log.
+// AheadError means that the change history on disk contains a change that the Raft log lacks. The history records only entries that
+// were committed and durable in the local log. So this member has lost acknowledged log entries.
 type AheadError struct {
 	// File is the path of the segment with the record.
 	File     string
@@ -54,10 +53,10 @@ func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
 	return &AheadError{File: j.path(newest.name), Revision: newest.last.Revision}
 }
 
-// contradicts reports whether the journal holds a different record than m under the same sequence number. Lost Raft entries or a cloned
-// cluster can cause this.
+// contradicts reports whether the journal already holds a different record with the same sequence number. This can happen after Raft
+// entries were lost, or a cluster was cloned.
 //
-// The caller must hide the wrong record from queries, or an undo could restore wrong values.
+// The caller must then hide the stored record, or an undo could restore wrong values.
 func (j *Journal) contradicts(series machine.Series, m machine.Mark) bool {
 	stored, found := j.storedMark(series, m.Seq)
 	return found && stored != m

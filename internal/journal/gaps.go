@@ -26,8 +26,7 @@ func (j *Journal) gaps(series machine.Series) (gaps []gap) {
 	end := j.position.Last[series]
 	covered := machine.Mark{Revision: j.position.History.Start} // the records up to this one are stored, or in a listed gap
 
-	// visit is called for each range of stored records, with the sequence numbers prev.Seq+1 to last.Seq. If records are missing before
-	// the range, visit adds them to the list of gaps.
+	// This function is called for each run of stored records. It notes any records that are missing before that run.
 	visit := func(prev, last machine.Mark) {
 		if prev.Seq > end.Seq { // during a replay, the journal can be ahead of the state machine
 			prev = end
@@ -145,16 +144,14 @@ func (s *snapshot) affects(g *gap, scope Scope) bool {
 	if scope == nil || !g.series.OfQuotas() {
 		return true
 	}
-	// This gap hides only changes of keys that were under a quota. So it matters only if a queried key was under a quota during the
-	// gap.
+	// The missing records concern only keys with a storage quota. Check whether any queried key had a quota at that time.
 	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
 		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last
 		return duringGap && scope(p.Prefix)
 	})
 }
 
-// publicGaps returns the missing parts of the history in the form for clients, newest first. It includes a gap only if the gap affects
-// keys in the given scope, and keep(gap) is true.
+// publicGaps lists the missing parts of the history that affect the given keys, newest first. The callback can filter the list further.
 func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps []kv.HistoryGap) {
 	for i := range s.gaps {
 		g := s.gaps[i].public()

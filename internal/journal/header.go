@@ -46,8 +46,8 @@ func (b *keyBound) less(other *keyBound) bool { return bytes.Compare(b[:], other
 
 // extent describes which revisions, times and keys a history file (segment), or one block in it, covers.
 type extent struct {
-	// These fields identify two records. "prev" is the record just before this block or segment. "last" is the last record that ends
-	// inside the block or segment. If there is none, last == prev.
+	// These mark the last record that ends before this block or segment, and the last one that ends inside it. They are equal if no
+	// record ends inside it.
 	prev, last machine.Mark
 	// top is the highest revision in this block or segment. A record that continues in the next block counts too.
 	top              kv.Revision
@@ -86,8 +86,8 @@ type part struct {
 // header describes a block.
 type header struct {
 	extent
-	// A record with many key changes can span several blocks. If this block continues such a record, the field "before" counts the
-	// record's changes in the earlier blocks. Otherwise it is 0.
+	// If this block starts in the middle of a record, this is the number of that record's key changes in earlier blocks. Otherwise it
+	// is 0.
 	before          uint32
 	records, values part
 	// offset is the position of the header in its file. It is not stored.

@@ -10,8 +10,8 @@ import (
 const (
 	indexBuckets = 64
 	blockBits    = 12
-	// A segment file is full once it has maxBlocks blocks or maxEntries index entries. The index has spare room for a large last
-	// record. If the index still overflows, the file gets none.
+	// A segment file is full once it has maxBlocks blocks or maxEntries index entries. These limits leave room in the index for
+	// finishing a large record.
 	maxBlocks  = 3500
 	maxEntries = 200_000
 	// directorySize is the size in bytes of the bucket table in a segment's hash index. For each bucket, the table contains its end

@@ -58,8 +58,8 @@ type Journal struct {
 type series struct {
 	// segments is sorted and has no overlaps. Queries share the slice, so it is replaced instead of modified.
 	segments []*segment
-	// active writes the segment file that is not finished yet. It is nil if there is none. During a replay of the Raft log, this file
-	// can contain older records than the finished segments.
+	// This builder writes the unfinished segment file, or is nil. During a replay of the Raft log, that file is not necessarily the
+	// newest one.
 	active *builder
 	// marks is a cache for the method storedMark. It contains the sequence numbers, revisions and times of the records in the most
 	// recently read block.

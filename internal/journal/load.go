@@ -76,8 +76,7 @@ func (j *Journal) load(id uint64) {
 	}
 }
 
-// adopt registers the segment files that were found on disk for one class of journal records. A crash during the rewrite of a segment
-// can leave two files with the same records. adopt keeps the original and deletes the copy.
+// adopt registers the segment files that were found on disk for one class of journal records.
 func (j *Journal) adopt(series machine.Series, list []*segment) {
 	slices.SortFunc(list, func(a, b *segment) int {
 		return cmp.Or(cmp.Compare(a.prev.Seq, b.prev.Seq), cmp.Compare(b.last.Seq, a.last.Seq), cmp.Compare(a.name, b.name))
@@ -85,6 +84,7 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 	s := &j.series[series]
 	end := uint64(0) // the last record of the adopted segments
 	for _, seg := range list {
+		// A crash during a rewrite can leave two files with the same records. Keep the original, and delete the copy.
 		if seg.prev.Seq < end {
 			j.remove(seg.name)
 			continue

@@ -89,12 +89,12 @@ func (p *pastRange) collect(ctx context.Context) error {
 	return p.fillPage(p.prune(limit))
 }
 
-// mayHideChanges reports whether the history gap g can make this read of a past revision incorrect. The read needs all key changes
-// between p.Revision and the later revision p.base.
+// mayHideChanges reports whether the missing history records in g could make this read of a past revision incorrect.
 func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
 		return false
 	}
+	// The read reconstructs old keys by undoing all changes from p.base back to p.Revision.
 	return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
 }
 
@@ -165,8 +165,8 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	switch {
 	case k.state.Version == 0:
-		// The key was created after the requested revision. That does not prove that it was absent at that revision: it may have been
-		// deleted and then recreated. The deletion could lie in a gap, a range of revisions that the journal lacks.
+		// The key was created after the requested revision, but it may also have existed earlier. Check whether its deletion could be
+		// among the records that the journal lacks.
 		for _, g := range p.result.Gaps {
 			mayContainKey := g.Series != kv.SeriesBusy || k.mayBeBusy
 			if g.From < k.changed && mayContainKey {

@@ -51,18 +51,18 @@ func (j *Journal) Purge(ctx context.Context) {
 	}
 }
 
-// finishPurge records that all purged values are erased from the journal's files. It first deletes temporary files, which can contain
-// such values, and syncs the directory. Without the sync, a deleted file could reappear after a power failure, and its values would
-// never be erased.
+// finishPurge records that all purged values are erased from the journal's files.
 func (j *Journal) finishPurge(h *machine.History) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if h.ID != j.progress.ID || j.closed {
 		return nil
 	}
+	// Temporary files can still contain purged values.
 	if err := j.removeUnused(); err != nil {
 		return err
 	}
+	// Without this sync, a deleted file could reappear after a power failure, and its values would never be erased.
 	if err := j.fs.SyncDir(j.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -79,8 +79,8 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 		if seg.series == machine.Admin {
 			continue
 		}
-		// The state machine remembers only recent purge requests. If it has forgotten an unfinished one, it is unknown which values
-		// must be erased. To be safe, delete every segment file that is old enough to contain them.
+		// The state machine may have forgotten which values an old, unfinished purge must erase. In that case, delete every file that
+		// is old enough to contain them.
 		discard := !complete && seg.prev.Revision < s.History.Forgotten
 		found, err := s.hasValues(ctx, seg, purges)
 		if err != nil {
@@ -127,8 +127,7 @@ func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine
 			}
 		}
 		scan.close()
-		// The scan skips an incomplete record at the end of the segment, but that record could contain values to purge. Treat it as a
-		// match, so that the purge rewrites the segment without it.
+		// If the file ends with an incomplete record, assume that this record holds values to erase. The scan above has skipped it.
 		found = found || seg.top > seg.last.Revision
 	}
 	return found, err

@@ -21,8 +21,8 @@ const pageBlocks = 2048
 // members.
 type cursor struct {
 	revision kv.Revision
-	// admin is set if the page of results starts at an administrative change, such as a new user. It is the sequence number of that
-	// change's history record. Otherwise it is 0.
+	// If the page starts at an administrative change, such as a new user, this is the sequence number of that change. Otherwise it is
+	// 0.
 	admin uint64
 	// position is the index of the first key change to return from the history record. One record can have more changes than fit into
 	// one page of results.
@@ -63,8 +63,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed is the journal position after which records can count as the caller's own. Before it, someone else may have had the
-	// same name.
+	// nameFreed is the journal position up to which the caller's name may have belonged to someone else. Only later records can count
+	// as the caller's own.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage
@@ -167,8 +167,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	if f.revisions == nil || g.Series == kv.SeriesAdmin {
 		return true
 	}
-	// The missing records matter only if they could hold a requested revision that was not found. A revision cannot be partly missing,
-	// because one record holds all its changes.
+	// Each revision is stored in a single record, so a revision that was found is complete. Only the other requested revisions can be
+	// affected by missing records.
 	found := map[kv.Revision]bool{}
 	for i := range q.page.Records {
 		if r := &q.page.Records[i]; r.Admin == nil {

@@ -46,9 +46,10 @@ type change struct {
 }
 
 // version is the state of a key before or after a change. Decoding leaves Value empty, because a block stores all values in a separate
-// section. The fields "at" and "size" are the value's offset and length in that section.
+// section.
 type version struct {
 	kv.KeyValue
+	// These are the offset and the length of the key's value within the block's section of values.
 	at, size int
 }
 
@@ -96,8 +97,7 @@ func appendChange(dst []byte, rev kv.Revision, key []byte, prev, now *kv.KeyValu
 type decoder struct {
 	data   []byte
 	failed bool
-	// A block stores the values of its keys in a separate area. The field values is the read offset in that area, and limit is the
-	// area's size in bytes.
+	// These are the read offset in the block's section of values, and the size of that section in bytes.
 	values, limit int
 }
 

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ageSteps determines how much time one segment can span: the maximum age of the history divided by ageSteps. Only whole segments
-// expire, so a record can exceed the maximum age by this time.
+// ageSteps limits the time span of a segment file to 1/16 of the retention period. Only whole files expire, so a record can be kept
+// that much longer.
 const ageSteps = 16
 
 // Expire deletes leftover files, and the records that exceed the journal's age or size limit. It reports whether it needs to be called

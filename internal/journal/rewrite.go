@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
-// rewrite copies records from the segment s to new segment files. It selects the sequence numbers in (after, last], and omits purged
-// values. It skips damaged blocks. After such a block it starts another segment, because a segment must not have gaps.
+// rewrite copies a range of records to new segment files, leaving out purged values. The range's first sequence number is exclusive,
+// and its last is inclusive.
 func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge) ([]*segment, error) {
 	r, err := j.openReader(s)
 	if err != nil {
@@ -16,6 +16,7 @@ func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge
 	}
 	defer r.close()
 	c := &copier{j: j, id: s.id, purges: purges}
+	// Damaged blocks are skipped. The copy then continues in a new file, because the records of a file must be consecutive.
 	err = c.copyRange(r, after, last)
 	err = errors.Join(err, c.endRun())
 	if err != nil {

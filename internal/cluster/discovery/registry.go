@@ -146,9 +146,9 @@ func (r *registry) gossipAddr() string {
 	return r.selfGossipAddr
 }
 
-// observe stores the announcement of another process and reports whether it is new. The parameter
-// from is the sender's address; it is empty if a third process has relayed the announcement. The
-// parameter age is the time since any process last observed the announced process directly.
+// observe stores the announcement of another process, and reports whether it is new.
+//
+// For a relayed announcement, pass an empty sender address. The duration says how long ago anyone last heard from the process directly.
 func (r *registry) observe(a Announcement, source, from string, age time.Duration) bool {
 	validAge := age >= 0 && age < expireAfter
 	if a.Cluster != r.cluster || a.ID == 0 || !validAge {
@@ -159,10 +159,10 @@ func (r *registry) observe(a Announcement, source, from string, age time.Duratio
 	s := Process{Announcement: a, Source: source, From: from, LastSeen: now.Add(-age)}
 	r.mu.Lock()
 	if announces && a.ID == self.ID {
-		// An announcement with this process's ID is normally just an echo. It cannot be an echo if it is newer than this process's own
-		// announcement, or equally new but different. A second process then uses the same data directory, or a copy of it.
+		// An announcement with this process's own ID is normally just an echo.
 		contradicts := !self.newer(a) && !a.SameContent(self)
 		if a.newer(self) || contradicts {
+			// This process has never sent that announcement. So a second process is using the same data directory, or a copy of it.
 			r.addConflict(Conflict{Kind: DuplicateID, A: self, B: a})
 		}
 		r.mu.Unlock()
@@ -299,8 +299,7 @@ func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	return addrs
 }
 
-// gossipAddrs returns the addresses to try for gossip with p. The first is the address that p announces, which can be in an unreachable
-// network. If p has answered a direct query from another IP address, that IP address is tried too.
+// gossipAddrs returns the addresses to try for gossip with the given process.
 func gossipAddrs(p *Process) []string {
 	announced, _ := netip.ParseAddrPort(p.GossipAddr) // the announcement is valid
 	from, err := netip.ParseAddrPort(p.From)
@@ -308,6 +307,7 @@ func gossipAddrs(p *Process) []string {
 	if !queriedAsSeed || from.Addr() == announced.Addr() {
 		return []string{p.GossipAddr}
 	}
+	// The announced address may be unreachable from here. Also try the IP address at which the process has answered a query.
 	return []string{p.GossipAddr, netip.AddrPortFrom(from.Addr(), announced.Port()).String()}
 }
 

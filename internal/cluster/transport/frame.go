@@ -124,11 +124,10 @@ func (f *frameReader) fill(n int) error {
 	return nil
 }
 
-// makeRoom moves the unread bytes to the start of a buffer that has space for n bytes. If n exceeds
-// trustedLength, the buffer grows in steps, each time to at most twice the size of the received
-// data. A frame header with a wrong length therefore cannot cause a huge allocation.
+// makeRoom makes space for reading n bytes, and moves the unread bytes to the start of the buffer. A large n can need several calls.
 func (f *frameReader) makeRoom(n int) {
 	f.size = max(f.size, minSlab)
+	// Grow the buffer only as data arrives, so that a wrong length in a frame header cannot cause a huge allocation.
 	if n > trustedLength {
 		n = min(n, max(trustedLength, 2*(f.end-f.start)))
 	}

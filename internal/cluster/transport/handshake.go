@@ -30,10 +30,10 @@ type hello struct {
 	purpose  uint8
 	cluster  uint64
 	from, to uint64 // to is 0 in a call
-	// The field "incarnation" changes each time the sender's process restarts.
+	// The first number changes each time the sender's process restarts.
 	//
-	// The field "link" is an ID shared by the three connections that a member opens to one peer, one per [Channel]. It is 0 for an
-	// extra connection that carries a single stream or call.
+	// The second is an ID shared by the sender's three long-lived connections to this peer. It is 0 on a connection for a single stream
+	// or call.
 	incarnation, link uint64
 	scope             uint32 // see scopeChecksum
 }

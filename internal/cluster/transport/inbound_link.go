@@ -8,9 +8,7 @@ import (
 	"time"
 )
 
-// joinLink adds a connection to its link, which is the set of inbound connections from one peer. It
-// creates the link if needed. A new link replaces the older link from the same peer, and the older
-// link is closed. mu must be held.
+// joinLink adds an inbound connection to its peer's set of connections ([inboundLink]), which it creates if needed. mu must be held.
 func (t *Transport) joinLink(conn net.Conn, h hello) (*inboundLink, RejectReason) {
 	l := t.inbound[h.from]
 	if l != nil && l.incarnation == h.incarnation {
@@ -39,6 +37,7 @@ func (t *Transport) joinLink(conn net.Conn, h hello) (*inboundLink, RejectReason
 		if l.incarnation == h.incarnation && !l.closed {
 			next.lastUsed.Store(l.lastUsed.Load())
 		}
+		// The peer has opened a new set of connections, which replaces the old one.
 		l.closeConns()
 		next.previousDone = l.done
 	}
@@ -56,8 +55,8 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed is the sequence number of the peer's latest link that has delivered a message or ping, or 0. A link inherits this value
-	// when it replaces a working link.
+	// lastUsed identifies the newest set of connections (link) on which this peer has sent a message or ping. It is that link's
+	// sequence number, or 0.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.
@@ -79,13 +78,13 @@ func (l *inboundLink) excludes(h hello) bool {
 	return l.incarnation != h.incarnation && !l.closed && l.conns[Control] != nil
 }
 
-// recordRival is called when a connection is rejected because another process with the same member ID is connected. This is normal
-// after a peer restarts, until its old connections time out. So recordRival warns only if the rejections continue for more than
-// 2*PeerTimeout. t.mu must be held.
+// recordRival notes that a second process has tried to connect with this peer's member ID. It logs a warning if that keeps happening.
+// t.mu must be held.
 func (l *inboundLink) recordRival(conn net.Conn) {
 	if l.contested.IsZero() {
 		l.contested = time.Now()
 	}
+	// A restarted peer looks like a second process until its old connections time out, so do not warn yet.
 	if time.Since(l.contested) <= 2*l.t.cfg.PeerTimeout {
 		return
 	}

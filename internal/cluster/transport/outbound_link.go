@@ -111,10 +111,10 @@ func (l *outboundLink) pingOn(ch Channel) {
 	l.queues[ch].put(kindPing, b[:])
 }
 
-// readPongs reads the peer's responses to pings until an error occurs. On the Control channel, silence for longer than PeerTimeout is
-// an error. Other channels have no timeout, because they are pinged only by [outboundLink.drain].
+// readPongs reads the peer's responses to pings until an error occurs.
 func (l *outboundLink) readPongs(conn net.Conn, ch Channel) error {
 	r := frameReader{r: conn, max: 8, reuse: true}
+	// Only the Control connection is pinged regularly, so silence on the other connections is not an error.
 	if ch == Control {
 		r.r = newTimeoutConn(conn, l.p.t.cfg.PeerTimeout)
 	}

@@ -9,8 +9,8 @@ import (
 // tcpUserTimeout is TCP_USER_TIMEOUT of tcp(7).
 const tcpUserTimeout = 18
 
-// limitRetransmissions makes a connection fail if its data is not acknowledged for the time d. This is necessary because pings test
-// only the Control connection. On the other connections, TCP would retransmit for 15 minutes, with pauses of up to two minutes.
+// limitRetransmissions makes a connection fail if sent data stays unacknowledged for the given time. Without it, TCP would retry for 15
+// minutes on the connections that are not tested by pings.
 func limitRetransmissions(conn net.Conn, d time.Duration) {
 	switch c := conn.(type) {
 	case interface{ NetConn() net.Conn }:

@@ -59,8 +59,8 @@ func checkDepth(line, depth int) error {
 	return nil
 }
 
-// measure computes the size of the keys and values that the parsed node n will produce, and subtracts it from the budget. keyBytes is
-// the length of n's key. Pass -1 for a list element, which has no key.
+// measure charges the budget for the keys and values that a parsed node will produce. keyBytes is the length of the node's key, or -1
+// inside a list.
 func (b *budget) measure(n *node, keyBytes, depth int) error {
 	size := len(n.text)
 	if keyBytes < 0 {

@@ -41,8 +41,8 @@ func (s Selector) Check() error {
 func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {
-		// Base selects the documents that apply to every environment. If another selector is env=prod, Base skips documents that set
-		// "env".
+		// The selector "base" matches only documents that apply to every environment. For example, together with the selector env=prod,
+		// it skips all documents that set "env".
 		if number == i+1 || s.Matches(d) || s == Base && len(d.Conditions(all)) == 0 {
 			selected = append(selected, d)
 		}

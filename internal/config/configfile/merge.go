@@ -17,19 +17,19 @@ type Layer struct {
 // level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest records which input last defined this name as a value, which as a map, and so on. Each element is the first matching entry
-	// of that input.
+	// For each role of this name, such as value or map, this array identifies the last input file that used it. It points to that
+	// file's first matching entry.
 	latest [roles]*layerEntry
-	// replaceable lists the entries to drop if a later input redefines this name. For example, replaceable[asMap] is dropped if the
-	// name is redefined as a map.
+	// These are the entries that a later file can override. For example, the entries at the index asMap are dropped if a later file
+	// defines this name as a map.
 	replaceable [roles][]*layerEntry
 	// keys contains the merged entries whose path ends at this tree node. There can be several if one input spells the same name in
 	// different ways.
 	keys []*layerEntry
 }
 
-// layerOf returns the number of the last input that defines this name in the given way, for example as a map. It returns 0 if no input
-// does.
+// layerOf returns the number of the last input file that has used this name in the given role, such as map or list. It returns 0 if
+// none has.
 func (l *level) layerOf(r role) int {
 	if l.latest[r] == nil {
 		return 0
@@ -43,10 +43,11 @@ type step struct {
 	role role
 }
 
-// replacedBy returns the kinds of definition (value, null, list or map) with which a later file can override this name. For example,
-// the map db/port=2 overrides the value db=1.
+// replacedBy returns the ways in which a later file can override this name: with a value, null, a list or a map. For example, the map
+// db/port=2 overrides the value db=1.
 func (s step) replacedBy(layer int) []role {
-	// One file may define a name in two ways, such as db=1 and db/port=2. Later files can then set either without removing the other.
+	// One file may use a name as both a value and a map, as in db=1 and db/port=2. A later file can then override one without removing
+	// the other.
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {
 	case s.role <= asNull && !has(asMap) && !has(asList):
@@ -185,8 +186,7 @@ func (m *merger) note(later *layerEntry, effect string, earlier *layerEntry) {
 	}
 }
 
-// path splits the key of e into its parts, such as "db" and "port", and returns one tree node for each part. It creates missing nodes.
-// If isFile is true, a suffix such as "[0]" does not count as a list index.
+// path returns one tree node for each part of the entry's key, such as "db" and "port". It creates missing nodes.
 func (m *merger) path(e *layerEntry, isFile bool) (path []step) {
 	l := &m.root
 	for name, r := range splitName(cmp.Or(e.outline, e.Key), m.separators) {
@@ -199,6 +199,7 @@ func (m *merger) path(e *layerEntry, isFile bool) (path []step) {
 		if r == asValue && e.Null {
 			r = asNull
 		} else if isFile && (r == asList || r == asElement) {
+			// In a file name, a suffix such as "[0]" is not a list index.
 			r = asPrefix
 		}
 		l = l.below[name]

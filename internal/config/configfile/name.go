@@ -36,8 +36,8 @@ const (
 	roles
 )
 
-// outlineOf keeps [Merge] from splitting a name such as "/api/v1" into nested maps. If the name starts with a slash, all its slashes
-// become dots. Other names are unchanged.
+// outlineOf converts a name that starts with a slash, such as "/api/v1", to ".api.v1". This keeps [Merge] from splitting the name into
+// nested maps.
 func outlineOf(name string) string {
 	if strings.HasPrefix(name, "/") {
 		return strings.ReplaceAll(name, "/", ".")

@@ -26,8 +26,8 @@ type node struct {
 	typed bool
 	// null is true if the value is missing; text is then empty.
 	null bool
-	// swallowed is used to warn about a YAML value that is probably empty by mistake. It is the character to blame, or 0. In "color:
-	// #fff" it is '#', which starts a comment. In "{port:80}" it is ':', because YAML reads "port:80" as a name.
+	// This is the character that has probably made a YAML value empty by mistake, or 0. For example, the '#' in "color: #fff" starts a
+	// comment.
 	swallowed byte
 	// children contains the values of a list or map, in file order. names contains the keys of a map,
 	// in the same order. index maps each key to its position.

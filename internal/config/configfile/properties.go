@@ -56,8 +56,7 @@ func isSeparator(line string) bool {
 type propertiesLines struct {
 	rest   string
 	number int // of the last line that was read
-	// The field last is the line just read, and previous is the line before it. A line that was continued with a backslash counts as
-	// empty.
+	// These are the line just read and the line before it. A line that was continued with a backslash is stored as "".
 	last, previous string
 }
 
@@ -67,8 +66,8 @@ func (l *propertiesLines) next() string {
 	return l.last
 }
 
-// besideComment reports whether a comment is directly above or below the line that was just read. Only comments that
-// start with mark (# or !) count. Spring does not treat #--- as a document separator if it touches such a comment.
+// besideComment reports whether the line above or below the current one is a comment that starts with the given character. Spring
+// ignores the document separator #--- next to a comment.
 func (l *propertiesLines) besideComment(mark byte) bool {
 	isComment := func(line string) bool {
 		return strings.HasPrefix(strings.TrimLeft(line, propertiesSpace), string(mark)) && !isSeparator(line)

@@ -132,19 +132,19 @@ func (t *yamlTree) convert(n *yaml.Node) (*node, error) {
 	return out, checkTag(n, "!!seq")
 }
 
-// checkFlowColons rejects ambiguous colons inside brackets and braces. In [a:, b] and {a:}, YAML 1.2 reads "a:" as a name
-// without a value, but the YAML library reads it as a text. In [&a :b], YAML 1.2 reads ":b" as a text, but the library reads it
-// as a value without a name.
+// checkFlowColons rejects colons inside [] and {} that the YAML library reads differently than YAML 1.2 does.
 func checkFlowColons(n *yaml.Node) error {
 	if n.Style&yaml.FlowStyle == 0 {
 		return nil
 	}
 	for i, child := range n.Content {
 		isName := n.Kind == yaml.MappingNode && i%2 == 0
+		// In [&a :b], YAML 1.2 sees the string ":b", but the library sees a map entry with an empty key.
 		if isName && isPlain(child) && child.Value == "" {
 			return fmt.Errorf("line %d: the name is empty; write a text that starts with a colon in quotes", child.Line)
 		}
 		hasValue := isName && !isOmitted(n.Content[i+1])
+		// In [a:, b] and {a:}, YAML 1.2 sees the map key "a", but the library sees the string "a:".
 		if isPlain(child) && strings.HasSuffix(child.Value, ":") && !hasValue {
 			return fmt.Errorf("line %d: a word with a colon can be a text or a name without a value; write it in quotes, or a space after the colon",
 				child.Line)
@@ -235,9 +235,8 @@ func (t *yamlTree) pair(key, value *yaml.Node) (string, *node, error) {
 	return name.text, child, t.budget.spend(name.line, len(name.text))
 }
 
-// swallowed detects an unquoted value that YAML has read as syntax, so that the value became empty. For example, &secret is an anchor,
-// >5 starts a block, and a hex color is a comment. It returns the first character of the lost text, or 0. keyComment is the YAML
-// comment after the key.
+// swallowed returns the character that has probably made a YAML value empty by mistake, or 0. For example, it returns '&' for
+// "password: &secret", where YAML sees only an anchor.
 func swallowed(value *yaml.Node, keyComment string) byte {
 	switch {
 	case value.Kind != yaml.ScalarNode || value.Value != "":

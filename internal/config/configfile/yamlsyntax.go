@@ -17,9 +17,9 @@ import (
 
 // yamlDocuments returns the documents that are not empty. It does not expand aliases.
 func yamlDocuments(text string) ([]*yaml.Node, error) {
-	// The YAML library would misread some characters and escape sequences. Hide them behind random placeholders during parsing. A
-	// placeholder starts with Q, so that it cannot form a valid escape sequence with a preceding backslash.
+	// The placeholder starts with Q because \Q is not a valid YAML escape. A preceding backslash thus cannot turn it into one.
 	mask := yamlMask("Q" + rand.Text()[:12])
+	// Hide the characters and escape sequences that the YAML library would misread.
 	masked := mask.hide(text)
 	documents, err := decodeYAML(masked)
 	if err != nil {

@@ -140,8 +140,8 @@ func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write 
 	currentRevision, currentHash, _ := strings.Cut(string(current), "\n")
 	mine, hash := fmt.Sprintf("%020d", revision), hashOf(entries) // with leading zeros, revisions can be compared as text
 	switch {
-	// Keep files with a higher revision only if they were written since BeforeRead. Older files may date from before a restore of the
-	// cluster, which can lower its revision.
+	// Keep newer files that another process has written since BeforeRead. A higher revision alone does not prove that files are newer,
+	// because a restore can lower the cluster's revision.
 	case err != nil || string(current) != f.seen && currentRevision > mine:
 		return err
 	case write != nil:

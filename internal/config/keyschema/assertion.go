@@ -130,13 +130,11 @@ func listedTypes(keyword *value) (types map[string]bool) {
 	return types
 }
 
-// currentKeyword translates the keyword v from JSON Schema draft 4 to its modern name.
-//
-// For example, take {"minimum": 1, "exclusiveMinimum": true}. For the first keyword, the result is "exclusiveMinimum". For the second,
-// it is "", because the boolean form no longer exists.
+// currentKeyword translates a keyword of JSON Schema draft 4 to its modern name. It returns "" if the keyword should be ignored.
 func currentKeyword(v *value) string {
 	switch v.name {
 	case "minimum", "maximum":
+		// Draft 4 writes {"minimum": 1, "exclusiveMinimum": true} for today's {"exclusiveMinimum": 1}.
 		if flag := v.parent.byName["exclusiveM"+v.name[1:]]; flag != nil && flag.data == true {
 			return flag.name
 		}

@@ -68,8 +68,8 @@ type visit struct {
 
 // check validates a value against a subschema. A nil subschema accepts all values.
 //
-// The last argument asks for a proof that the value is valid even though parts of it are unknown. This costs extra work, and sets
-// result.certain on success.
+// Pass true to also compute result.certain, which costs extra work. That field says whether the value is valid no matter what its
+// unknown parts contain.
 func (c *checker) check(n *node, v *value, prove bool) result {
 	if c.nesting == maxNesting || !c.spend(1) {
 		c.exhaust()

@@ -105,16 +105,16 @@ func (t *visit) checkSize() {
 	}
 }
 
-// possibleNames returns an upper bound for the number of properties in the map that is being validated. Counting the known keys is not
-// enough, for two reasons. The validator may have been given only some of the keys. Also, a property whose value is an empty map has no
-// key in the store.
+// possibleNames returns an upper bound for the number of properties in the map that is being validated.
 func (t *visit) possibleNames() int {
 	count := len(t.v.children)
+	// If only some of the map's keys are known, there can be any number of others.
 	if t.v.kind == someKeys {
 		return unlimited
 	} else if !t.hidesEmptyMaps(t.v) {
 		return count
 	}
+	// An empty map has no key in the store. So also count the properties that could exist as empty maps.
 	allowsEmptyMap := func(n *node) bool {
 		empty := &value{kind: exact, data: map[string]any{}}
 		return t.check(n, empty, true).certain && empty.describedAsMap

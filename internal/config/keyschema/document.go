@@ -75,8 +75,7 @@ func (s *Schema) CheckAll(d Document) []Violation {
 	return slices.Compact(out)
 }
 
-// assemble combines the keys of d into one JSON-like tree. It also checks each key on its own against the schema, and returns the
-// violations. In the tree, a placeholder (the kind "unknown") replaces each invalid value.
+// assemble combines the document's keys into one JSON tree. It also returns the schema violations of the individual keys.
 func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	root = &value{kind: allKeys}
 	selectors := c.selectorsOf(d)
@@ -88,6 +87,7 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 			violation = &Violation{name, "strict", "no key below a key that has a value"}
 		}
 		if violation != nil {
+			// Put a placeholder into the tree instead of the invalid value.
 			out, v = append(out, *violation), &value{kind: unknown}
 		}
 		if path != nil {
@@ -105,8 +105,8 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	return root, out
 }
 
-// resolve finds the place of the key k in the nested configuration that the schema describes. It returns the path to that place, or nil
-// if the schema allows none. It also returns the parsed value or, for an invalid key, the schema violation.
+// resolve checks one key against the schema. It returns the key's JSON path, and either its parsed value or the violation. The path is
+// nil if the schema has no place for the key.
 func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	member := c.schema.newChecker(maxSteps)
 	member.selectors = c.selectors
@@ -137,8 +137,8 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath splits k.Name into property names as they are nested in the configuration file, such as ["db", "port"]. The argument is the
-// same name as the schema would split it.
+// realPath returns the key's path as it is nested in the configuration file, such as ["db", "port"]. Pass the path that
+// [checker.locate] has derived from the schema.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -167,16 +167,18 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules reports whether the server would check a key against the wrong schema rules. For example, a file has the property
-// "a/b", but the server applies the rules for a map "a". The first argument is the server's path, and the second is the file's.
+// hasOtherRules reports whether the server would check a key against the wrong schema rules. For example, it may mistake a property
+// "a/b" for "b" inside "a".
+//
+// Pass the key's path as the server sees it, and then as the file has it.
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)
 	return v.declared || v.hasMapRules
 }
 
-// read chooses a JSON type for the value of k. For example, the text 1 can be a number or a string. It returns the first interpretation
-// that the schema allows at path. String is tried last, unless the value was a string in the configuration file.
+// read parses a key's value as the first JSON type that the schema allows at the given path. For example, the text 1 can be a number or
+// a string.
 func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	readings := c.readings(string(k.Value))
 	var lenient *value // the number that the text means without the strict rules
@@ -192,6 +194,7 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 			}
 		}
 		if k.Type != List && k.Type != Null {
+			// Try the value as a string last.
 			all = append(all, all[0])
 		} else if len(all) == 1 {
 			c.exhaust()
@@ -239,10 +242,10 @@ func (v *value) hasValueAbove(path []string) bool {
 	return false
 }
 
-// insert adds the value of a key to the tree v. Insert parents first: "a" before "a/b". If "a" holds a JSON object, "b" becomes a field
-// of that object. If "a" holds any other value, that value is discarded.
+// insert adds the value of a key to the tree v. The caller must insert parents first: "a" before "a/b".
 func (v *value) insert(path []string, leaf *value) {
 	for _, name := range path {
+		// Inserting "a/b" discards the value of "a", unless that value is a JSON object.
 		if v.byName == nil {
 			v.children = nil
 		}

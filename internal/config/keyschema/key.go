@@ -29,8 +29,8 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// The error "expected a map" may only be the result of a typo in the key's name. In that case, prefer the error about the name
-		// (f).
+		// A typo in the key's name can cause the misleading error "expected a map". Do not let that error replace an error about the
+		// name.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -66,10 +66,10 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate returns the JSON path of a key, such as ["db", "port"] for "db/port", or nil if the schema allows none. The second result
-// explains the first rejected path, even if another path fits.
+// locate returns the JSON path of a key, such as ["db", "port"] for "db/port", or nil if the schema allows none. If it has rejected a
+// candidate path on the way, it also returns the first rejection.
 //
-// The path must not depend on the key's value. An invalid value could otherwise end up at a path without rules.
+// It must ignore the key's value, so that an invalid value cannot escape to a path without rules.
 func (c *checker) locate(name string) ([]string, *failure) {
 	if name == "" {
 		return []string{}, nil
@@ -86,10 +86,10 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	return path, first
 }
 
-// locateBelow converts the remaining parts of a key to JSON property names, and appends them to parent. It tries several splits,
-// because "a/b" can be one name or two.
+// locateBelow extends a JSON path with the remaining parts of a key. It tries several splits, because "a/b" can be one property name or
+// two.
 //
-// The last result is true if the answer is final. Trying another split could then hide a typo.
+// If the boolean result is true, the caller must stop trying other splits, which could hide a typo.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -102,7 +102,8 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 		}
 		path, f, confirmed := c.locateBelow(choice.path, choice.rest)
 		first = cmp.Or(first, f)
-		// If "a" is a map, the key "a/b" means its property "b". Retrying with the single name "a/b" could hide an invalid "b".
+		// If "a" is a map, the key "a/b" must mean its property "b". Do not go on to try "a/b" as a single name, which would bypass the
+		// rules for "b".
 		if path != nil || confirmed || !declared && choice.isMap {
 			return path, first, true
 		}

@@ -31,22 +31,22 @@ type value struct {
 	// notInteger is true if the number must not match the schema type "integer". Strict schemas set it for spellings such as 1e3 and
 	// 1.0, which applications cannot parse as integers.
 	notInteger bool
-	// selects is true if this object holds only the properties that choose between schema alternatives, such as {"kind": "postgres"};
-	// see [checker.selectorsOf].
+	// This flag marks an object that was reduced to its discriminator properties, such as {"kind": "postgres"}; see
+	// [checker.selectorsOf].
 	selects bool
 	// declared is true if this value is a field of an object, and the schema lists the field under "properties" or "required". It is
 	// set during validation.
 	declared bool
-	// describedAsMap is true if the schema treats this value as a map, if only by "type": "object". hasMapRules is true if it also has
-	// rules for the map's content, such as "properties".
+	// describedAsMap is true if the schema treats this value as a map. hasMapRules is true if the schema also has rules for the map's
+	// content, such as "properties".
 	describedAsMap, hasMapRules bool
 	name                        string
 	parent                      *value
 	children                    []*value
 	byName                      map[string]*value
-	// "data" is this value as the JSON Schema library represents it, if known. "cost" is how much reading this value counts towards the
-	// work limit of a validation.
+	// This is the value in the form that the JSON Schema library uses, if it is known.
 	data any
+	// Reading the value uses up this many steps of the validation's work limit.
 	cost int
 }
 

@@ -173,16 +173,14 @@ func sameReads(a, b []keymirror.Read) bool {
 	return maps.Equal(set(a), set(b))
 }
 
-// Fallback tries the cached configuration after an application's start has failed with the given error. The callback receives that
-// configuration, and must validate it as usual.
-//
-// Fallback returns nil if the callback succeeds. It returns the cluster's error if the cluster denies access to the configuration. In
-// all other cases, it returns the given error.
+// Fallback lets an application that has failed to start try the cached configuration. The callback must validate that configuration as
+// usual. Fallback returns nil on success, and normally the original error on failure.
 func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
 	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
 		return cause
 	}
 	saved, err := c.load(ctx, cause)
+	// If the cluster now denies access to the keys, report that instead of the original error.
 	if isDenial(err) {
 		return err
 	} else if err == nil {

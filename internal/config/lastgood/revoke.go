@@ -19,8 +19,8 @@ type remote interface {
 	CredentialID() string
 }
 
-// unsavedDenial is a "permission denied" error for keys that are not in the cache file. It counts as an invalid configuration, and does
-// not erase the cache.
+// unsavedDenial is a "permission denied" error that concerns no cached key. The cache is kept, and the error is handled like an invalid
+// configuration.
 type unsavedDenial struct{ error }
 
 func (e unsavedDenial) Unwrap() error { return e.error }
@@ -135,8 +135,8 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether cached keys have disappeared from the cluster. The first argument lists the reads that now find no keys,
-// and the second is the content of the cache.
+// lacksSaved reports whether cached keys have disappeared from the cluster. Pass the reads that have just found no keys, and the cached
+// reads.
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

@@ -25,12 +25,12 @@ type Result struct {
 	Reason string
 	// Problem is the message for the operator, or "".
 	Problem string
-	// These fields schedule the next attempt to load the configuration. If Repeat is true, the [Loop] retries with a growing backoff.
-	// Otherwise, a non-zero Refresh is the time until the next attempt.
-	Repeat  bool
+	// Repeat makes the [Loop] load the configuration again, with a growing backoff.
+	Repeat bool
+	// Refresh, if not 0, is the time until the configuration is loaded again. Repeat takes precedence.
 	Refresh time.Duration
-	// New is true if the application gets a changed configuration. The configuration counts as good only after the application has run
-	// with it for [Loop.Settle]. Restart is true if the change needs a restart of the application.
+	// New is true if the application gets a changed configuration, which starts a trial period; see [Loop.Settle]. Restart is true if
+	// the change requires a restart.
 	New, Restart bool
 }
 
@@ -55,8 +55,10 @@ type Loop struct {
 	OneAtATime bool
 	Reporter   *report.Reporter
 
-	// attemptAt is the time of the next attempt to apply the configuration. changedAt is the time of the oldest key change that was not
-	// read yet. settledAt is the end of the new configuration's trial period; see [Loop.Settle]. The zero time means "none".
+	// Each of these times is zero if it does not apply:
+	//   - attemptAt is when to try the configuration next.
+	//   - changedAt is when the oldest unread key change happened.
+	//   - settledAt is when the new configuration's trial period ends; see [Loop.Settle].
 	attemptAt, changedAt, settledAt time.Time
 	pause                           time.Duration
 	problem                         string
@@ -66,8 +68,8 @@ type Loop struct {
 	revision, unprovenRevision      kv.Revision  // revisions of the last keys that were read, and of unproven
 	cluster                         kv.ClusterID // of these revisions
 	prefixes, keys                  []string     // what the program is reported to read
-	// These fields list the keys that the application ignores because other keys take precedence; see [report.MarkOverridden]. The
-	// first is for the last good configuration. The second is for a new configuration that is not yet known to work.
+	// These fields list the keys that the application ignores because other keys take precedence. One is for the last good
+	// configuration, and one for the configuration on trial.
 	overridden, unprovenOverridden []string
 }
 
@@ -168,8 +170,8 @@ func (l *Loop) Record(r Result) {
 	if r.Reason == "" {
 		l.accepted = reads
 	} else {
-		// The application reports to the cluster which keys it reads. This reload has failed, so its list of keys may be incomplete: a
-		// template, for example, stops at its first error. So add the keys that the last successful reload has read.
+		// A failed reload may have stopped before reading all of the application's keys. So also report the keys of the last successful
+		// reload.
 		reads = slices.Concat(reads, l.accepted)
 	}
 	l.prefixes, l.keys = spansOf(reads)
@@ -203,8 +205,8 @@ func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	}
 }
 
-// deniedState returns a checksum that shows whether any readable key has changed between two reloads that failed with "permission
-// denied". It returns 0 if no read in s was denied.
+// deniedState returns 0 unless a read in s has failed with "permission denied". In that case, it returns a checksum of the readable
+// keys, to detect when they change.
 func deniedState(s *keymirror.Snapshot) kv.Revision {
 	reads, sum := s.Record().Reads, kv.Revision(1)
 	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {
@@ -229,8 +231,8 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// AlsoReads extends the report that tells the cluster which keys the application uses. It adds the keys that were read through s. They
-// stay in the report until the application accepts its next configuration.
+// AlsoReads tells the cluster that the application also uses the keys that were read through s. This lasts until the application
+// accepts its next configuration.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.prefixes, l.keys = spansOf(l.accepted)

@@ -30,9 +30,9 @@ type host struct {
 	problem   string // why the host has no addresses
 }
 
-// begin prepares the DNS cache for a new execution of the template. It keeps only the hosts that the previous execution has looked up.
-// After a failed execution, it keeps all hosts, because that execution may have stopped early.
+// begin prepares the DNS cache for a new run of the template. It forgets the hosts that the previous run did not look up.
 func (c *hostCache) begin(afterFailure bool) {
+	// Keep all hosts after a failed run, which may have stopped before looking them up.
 	if !afterFailure || c.earlier == nil {
 		c.earlier = map[string]host{}
 	}

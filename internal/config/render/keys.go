@@ -37,12 +37,12 @@ func (*pair) Flags() (any, error) { return nil, errNoSessions }
 // Session returns an error.
 func (*pair) Session() (any, error) { return nil, errNoSessions }
 
-// readPath reads the keys of a path. If the path starts with a slash and has no keys, it tries again without the slash. It
-// returns the keys and the form of the path that it has used. Both forms are needed, because Consul ignores a leading slash,
-// but the keys of many etcd clients start with one.
+// readPath reads the keys of a path. It also returns the path that it has actually read, which may lack the leading slash.
 func (e *execution) readPath(path string, read func(context.Context, string) ([]kv.KeyValue, error)) ([]kv.KeyValue, string, error) {
 	denied := func(err error) bool { return err != nil && kv.CodeOf(err) == kv.PermissionDenied }
 	keys, err := read(e.ctx, path)
+	// Many etcd keys start with a slash, but Consul ignores a leading slash. To support both, retry without the slash if nothing was
+	// found.
 	if short, ok := strings.CutPrefix(path, "/"); ok && len(keys) == 0 && (err == nil || denied(err)) {
 		other, otherErr := read(e.ctx, short)
 		if denied(err) && otherErr == nil && len(other) == 0 { // keys with the slash may exist, so do not return an empty result

@@ -66,8 +66,8 @@ type Plan struct {
 	// NoOtherRecords is true if the caller lacks permission to see which keys other configurations own. The plan may then delete keys
 	// that they still use.
 	NoOtherRecords bool
-	// SchemaLacksKey is true if the schema that this plan replaces has no copy in the key space. An undo needs that copy; see package
-	// schemakey.
+	// SchemaLacksKey is true if the schema to be replaced is not also stored as a key. An undo needs that key to restore the schema;
+	// see package schemakey.
 	SchemaLacksKey bool
 
 	adopt bool
@@ -250,13 +250,12 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	return nil
 }
 
-// DeleteAsRanges exempts the plan's deletes under prefix from schema checks. It turns them into range deletes, which members do not
-// check. The caller must have validated the resulting configuration.
-//
-// This allows removing an optional section such as "tls". Members would otherwise refuse to delete its required key "tls/cert".
+// DeleteAsRanges lets the plan delete keys under prefix even if the schema requires them. For example, removing an optional section
+// "tls" also deletes its required key "tls/cert". The caller must have validated the resulting configuration.
 func (p *Plan) DeleteAsRanges(prefix string) {
 	for i := range p.ops {
 		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
+			// Turn the delete into a range delete, which members do not check against the schema.
 			op.End = append(bytes.Clone(op.Key), 0)
 		}
 	}
@@ -387,8 +386,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// An undo of the rejected change may have deleted this key. Deleted keys have no revision, so use the revision at which this
-		// configuration was last written.
+		// The key is missing, perhaps because a rejected change was undone. A missing key has no revision, so use the revision of the
+		// configuration's last write.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

@@ -18,8 +18,7 @@ type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
 	keys     map[string]applyrecord.Entry
-	// prefix is the key prefix of the current [Request]. Earlier requests with the same name may have added keys under other prefixes
-	// to this record.
+	// prefix is the key prefix of the current [Request]. The record can also list keys under prefixes that earlier requests have used.
 	prefix string
 	// moved is true if the ownership of a key has changed. The record must then be saved, even if no value changes.
 	moved bool

@@ -81,8 +81,8 @@ func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 		return fmt.Errorf("read the keys of an earlier import: %w", err)
 	}
 	for i, it := range e.items {
-		// A key that this function has rewritten also counts as changed. So its later input lines are written again too, and the last
-		// one wins.
+		// Skip the input line if its key is unchanged since the interrupted import. Once a key is rewritten here, its later lines are
+		// written too, so the last line still wins.
 		if !unreadable && current.KVs[i] != nil && current.KVs[i].ModRevision <= e.revision {
 			l.loader.count(func(s *Summary) { s.Continued++ })
 		} else if err := l.add(ctx, it); err != nil {
