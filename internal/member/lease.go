@@ -16,8 +16,8 @@ import (
 const leaseBytes = 256
 
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
-	// Queue workers get leases even at the memory limit, because finishing jobs frees memory. They are recognized by choosing their own
-	// lease ID, which few other clients do.
+	// Grant leases to queue workers even at the memory limit, because finishing jobs frees memory. A request that chooses its own lease
+	// ID probably comes from a worker.
 	return n.grant(ctx, g, func(size int64) bool { return g.ID != 0 && n.memory.Borrow(size) })
 }
 

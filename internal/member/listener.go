@@ -45,8 +45,7 @@ func listenPeers(addr string) (net.Listener, error) {
 	return net.Listen("tcp", ":0")
 }
 
-// reopenListener replaces c.PeerListener, which a failed start of the member has closed. If the listener has a method Again(), that
-// method supplies the new listener. Otherwise, the next start opens its own listener at the same address.
+// reopenListener prepares c for another attempt to start the member. The failed attempt has closed c.PeerListener.
 func (c *Config) reopenListener() (err error) {
 	switch l := c.PeerListener.(type) {
 	case nil:
@@ -55,6 +54,7 @@ func (c *Config) reopenListener() (err error) {
 			return fmt.Errorf("reopen the listener for other members: %w", err)
 		}
 	default:
+		// Let the next start open its own listener at the same address.
 		c.PeerListener = nil
 		if c.Cluster.Name != "" {
 			c.Cluster.Listen = l.Addr().String()

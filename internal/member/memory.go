@@ -34,7 +34,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		// Keep repeating the "memory full" report. A peer ignores it for as long as that peer believes that a majority has free memory.
+		// Repeat the "memory full" report. A peer may have ignored the last one, because it still believed that a majority had free
+		// memory.
 		if next.Full {
 			n.reportMemory(ctx, next)
 		}
@@ -55,7 +56,8 @@ func (n *Node) neededFullVoter(full bool) memoryReport {
 	case isFullAndNeeded && n.Status().Role != kv.LearnerRole: // older programs would also reject puts for a full learner
 		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
 	case s.NeededPaused != 0:
-		// The leader reports on behalf of a paused voter. That voter's member list may be too old to show that it is needed.
+		// A voter that the quorum needs has stopped applying entries for lack of memory. With its outdated member list, it may not know
+		// that it is needed, so the leader reports for it.
 		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
 	}
 	return memoryReport{}

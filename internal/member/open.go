@@ -171,8 +171,7 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 	return id, nil, err
 }
 
-// startServing starts the member's background goroutines, after its data was loaded. It fails if the data directory was copied from a
-// member that is still running. It also fails if this member is the only voter, and another cluster has the same name.
+// startServing starts the member's background goroutines, after its data was loaded.
 func (n *Node) startServing(ctx context.Context, id memberfile.File, members []kv.Member, peers *peerHandler) error {
 	n.snapshotAddrs = n.listedAddrs(n.id) // the log is not applied yet
 	// This data directory may have been copied from a member that is still running. Check this before connecting to the peers, because
@@ -199,15 +198,16 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 	n.runLoops(loops...)
 	n.searchHistories(ctx)
 	if n.transport != nil && !n.cfg.ServeConflict {
+		// A sole voter refuses to start if it finds another cluster with the same name.
 		return n.searchConflict(ctx)
 	}
 	return nil
 }
 
-// awaitReplay waits until the restarted member has applied the committed entries in its local log. It needs no other member.
-// Afterwards, [kv.Eventual] reads see the keys from before the restart. If the replay fails, for example for lack of memory,
-// checkHasData rejects such reads.
+// awaitReplay waits until a restarted member has applied the committed entries in its own log, so that [kv.Eventual] reads see the old
+// keys. It needs no other member.
 func (n *Node) awaitReplay(ctx context.Context) {
+	// An error can be ignored, because checkHasData rejects reads until the replay is complete.
 	if n.replica.WaitApplied(ctx, n.replayTo) != nil || !n.isOnlyVoter() {
 		return
 	}

@@ -137,8 +137,8 @@ func (n *Node) replicaObserver() replica.Observer {
 	return o
 }
 
-// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. Such a snapshot may be too large for this
-// member, so loading it must stop at the memory limit. Snapshots that this member created itself are loaded regardless of the limit.
+// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. If so, it may be too large for this member,
+// and loading it must respect the memory limit.
 func (n *Node) startsWithLeaderSnapshot() bool {
 	all := n.snapshots.List()
 	if n.transport == nil || len(all) == 0 {
@@ -168,8 +168,8 @@ func (n *Node) checkJournal() error {
 	return nil
 }
 
-// awaitViews waits up to 20 seconds until closed reports that all read views of the old state are closed. This gives a running
-// snapshot or backup time to finish.
+// awaitViews gives a running snapshot or backup up to 20 seconds to finish. The callback reports whether all reads of the old state
+// have ended.
 func awaitViews(closed func() bool) {
 	for end := time.Now().Add(20 * time.Second); !closed() && time.Now().Before(end); {
 		<-time.After(10 * time.Millisecond)

@@ -79,8 +79,8 @@ type (
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
 		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
-		// CanPause is true if the member can stop applying entries while it is out of memory. This lets the rest of the cluster keep
-		// writing. The member pauses only if a majority of the voters has free memory. Older Concord versions cannot pause.
+		// CanPause is true if the member can stop applying entries while it is out of memory, so that a majority with free memory can
+		// keep writing. Older Concord versions cannot do this.
 		CanPause bool `json:"can_pause,omitempty"`
 	}
 

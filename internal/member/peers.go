@@ -104,8 +104,7 @@ func (h *peerHandler) PeerDown(id uint64) {
 	}
 }
 
-// inOtherHistory detects a cluster that a disaster recovery has split in two. It reports whether one of addrs belongs to a member of
-// the other part. It first waits until this member is ready.
+// inOtherHistory reports whether one of the addresses belongs to a member that a disaster recovery has split off from this cluster.
 func (h *peerHandler) inOtherHistory(addrs []string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), h.timeout)
 	defer cancel()

@@ -36,8 +36,8 @@ type difference struct {
 	// The quarantine ends when this member's state hash matches the majority's at this log index or a later one. 0 means that no
 	// difference is known.
 	index atomic.Uint64
-	// onlySaved is true if the only reason for this member's quarantine is the DataMismatch flag in member.json. The data may still be
-	// correct, because a conflict with another cluster sets that flag too.
+	// onlySaved is true if this member is quarantined only because member.json says so. Its data may still be correct: a conflict with
+	// another cluster leaves the same flag in that file.
 	onlySaved atomic.Bool
 
 	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
@@ -50,7 +50,8 @@ func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
 	// Do not wait for the data mismatch alarm. This member may apply it late or never.
 	if saved {
-		// Any entry in the log may have caused the mismatch, so the state hashes must match after the last one.
+		// It is unknown at which log entry the data diverged. So only a matching state hash from the end of the log onward may end the
+		// quarantine.
 		n.service.difference.index.Store(n.wal.LastIndex())
 	}
 	n.updateQuarantine()

@@ -51,8 +51,7 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	return 0, false
 }
 
-// replacesClaim reports whether t only overwrites an existing claim, the key with which a worker locks a queue job. Such a transaction
-// first compares the create revision of that key. On success, it puts the key and does nothing else.
+// replacesClaim reports whether t only overwrites an existing claim. A claim is the key with which a worker locks a queue job.
 func replacesClaim(t *kv.Txn) bool {
 	held := &t.Compare[0]
 	exists := held.Target == kv.CompareCreate && held.Relation == kv.Equal && held.Number > 0

@@ -115,9 +115,8 @@ func (n *Node) readTxn(ctx context.Context, t *kv.Txn) (kv.TxnResult, error) {
 	return view.Txn(t)
 }
 
-// txnLevel returns the read level of a transaction. As in etcd, the level is [kv.Eventual] if the
-// transaction contains range reads and all of them have that level. The comparisons of the
-// transaction do not affect the level. In all other cases, the level is [kv.Strong].
+// txnLevel returns the consistency level of a transaction. As in etcd, it is [kv.Eventual] only if all of its reads ask for that.
+// Comparisons do not count, and an empty transaction is [kv.Strong].
 func txnLevel(t *kv.Txn) kv.ReadLevel {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {

@@ -44,10 +44,10 @@ func (h RegistryHost) ListenAddrs() (addrs []string) {
 	return append(addrs, h.cfg.PeerAddr)
 }
 
-// HasRegistryKeys reports whether the service registry is in use: a key under [Config.RegistryPrefix] exists or has been written.
+// HasRegistryKeys reports whether the service registry has, or has had, any keys under [Config.RegistryPrefix].
 //
-// Call it again when a returned channel is closed. "written" is closed at the first write of such a key, and "replaced" when a snapshot
-// is installed.
+// Call it again when either channel is closed. The first channel signals the first write of a registry key, and the second an installed
+// snapshot.
 func (h RegistryHost) HasRegistryKeys() (exists bool, written, replaced <-chan struct{}) {
 	// Get the channels before the read, so that no change is missed.
 	written = h.machine.PrefixWritten()
@@ -73,7 +73,7 @@ func (h RegistryHost) RevisionAt(t kv.Time) kv.Revision { return h.machine.Revis
 // MemberLevel returns the highest feature level that all members support. Members that have never started do not count.
 func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel() }
 
-// Txn runs a transaction for the service registry. The cluster itself, and not a client, is recorded as the author of the changes.
+// Txn runs a transaction for the service registry. The change history attributes it to the cluster itself, not to a client.
 func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return h.Node.Txn(asCluster(ctx), t)
 }

@@ -20,11 +20,11 @@ type release string
 
 type releaseKey struct{}
 
-// WithRelease returns a context for [Open] that restricts the member's peers to Kubernetes pods in the given DNS domain. It exists for
-// the Helm chart. An empty domain has no effect.
+// WithRelease returns a context for [Open] that accepts only Kubernetes pods in the given DNS domain as peers. The Helm chart uses it.
+// An empty domain has no effect.
 //
-// With a domain, the caller must register a backup scheduler after Open, because a cloned cluster must pause its backups. Members with
-// [Config.OperatorManaged] need no scheduler.
+// Unless [Config.OperatorManaged] is set, the caller must then register a backup scheduler after Open. The member needs it to pause the
+// backups if the cluster turns out to be a clone.
 func WithRelease(ctx context.Context, domain string) context.Context {
 	return context.WithValue(ctx, releaseKey{}, release(domain))
 }
@@ -62,8 +62,8 @@ func (n *Node) isNewCopy() bool {
 			foreign++
 		}
 	}
-	// In a new clone, most voters are still listed with the original cluster's addresses. A minority proves nothing, because one pod
-	// can start long after the others.
+	// The clone is new if most voters are still listed with the original cluster's addresses. An older clone can have a few such voters
+	// too, if their pods have not started yet.
 	return foreign > voters/2
 }
 

@@ -110,13 +110,13 @@ func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) 
 	return removalResponse{}
 }
 
-// serveRemoval tells the requester whether a member was removed from the cluster, and why. It answers [machine.NotRemoved] until the
-// removal is durable: a majority of the remaining voters must have a commit index on disk that covers it.
+// serveRemoval tells the requester whether a member was removed from the cluster, and why.
 func (n *Node) serveRemoval(ctx context.Context, r removalRequest) (removalResponse, error) {
 	cause := n.machine.RemovalOf(r.Member)
 	commit := n.replica.Status().Commit // includes the removal; the applied index of the replica may not include it yet
 	ctx, cancel := context.WithTimeout(ctx, peercall.Unit(n.cfg.ElectionTimeout))
 	defer cancel()
+	// Answer "not removed" until a majority of the remaining voters has saved on disk that the removal is committed.
 	if cause == machine.NotRemoved || n.replica.WaitComplete(ctx, commit) != nil {
 		return removalResponse{}, nil
 	}

@@ -35,8 +35,7 @@ func (s *service) stop(quarantine bool) {
 	}
 }
 
-// stopServing ends all reads and watches. If the parameter quarantine is true, the member can serve
-// requests again later. Otherwise the stop is permanent.
+// stopServing ends all reads and watches. The stop is permanent, unless it is for a quarantine.
 func (n *Node) stopServing(quarantine bool) {
 	n.service.stop(quarantine)
 	if n.watches != nil {

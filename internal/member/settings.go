@@ -43,8 +43,7 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 	return n.changeSettings(ctx, c)
 }
 
-// ChangeSettings calls the function edit with a copy of the current cluster settings, and stores the settings that the function has
-// modified.
+// ChangeSettings lets the callback edit a copy of the cluster settings, and stores those that it has changed.
 func (n *Node) ChangeSettings(ctx context.Context, edit func(*Settings)) error {
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return err
@@ -138,9 +137,8 @@ func (n *Node) followSettings(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()
 		if enable := n.machine.Settings().LeaderReads; enable != leaseEnabled {
-			// With read leases, a follower promises not to vote for some time. The flag ReadLease in member.json makes it keep this
-			// promise after a restart. So set the flag before enabling read leases, and clear the flag only after the last promise has
-			// expired.
+			// A read lease is a follower's promise not to vote for some time. A restarted member keeps the promise only if ReadLease is
+			// set in member.json. So the flag must be set from before the first promise until the last one has expired.
 			if !enable {
 				n.replica.SetReadLease(false)
 				select { // an earlier promise is valid for an election timeout

@@ -70,8 +70,8 @@ func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool 
 	return !unbounded && n.memory.FitsState(needed)
 }
 
-// maxMaintenanceBytes is the largest value that a client may write to disable a service instance while the memory is full. It is enough
-// for the client's reason and a health check error.
+// maxMaintenanceBytes limits the size of a write that disables a service instance while the memory is full. It leaves room for the
+// user's explanation and a health check error.
 const maxMaintenanceBytes = 2 << 10
 
 // isBoundedByInstances reports whether the put writes one of the few small keys that each service instance or member has. These keys
@@ -115,9 +115,8 @@ var errLacksMemory = &kv.Error{
 	Message: "this member has reached its memory limit, so it cannot follow the leader; nothing was done, use another member",
 }
 
-// checkBlocked fails on a follower that cannot append to its Raft log because its disk is full, and on a member that is
-// paused for lack of memory. Writes and linearizable reads would wait there until they time out. The error wraps
-// [kv.ErrNoLeader], so clients try another member.
+// checkBlocked returns an error if this member cannot follow the leader because its disk or memory is full. The error wraps
+// [kv.ErrNoLeader], so clients try another member instead of waiting for a timeout.
 func (n *Node) checkBlocked() error {
 	if n.replica.Paused() {
 		return errLacksMemory

@@ -24,8 +24,7 @@ type timeline struct {
 	currentTerm func() uint64
 	opened      time.Time
 
-	// caughtUp becomes true at the first linearizable read. Until then, the member may be applying old log entries, whose timestamps do
-	// not show the current cluster time.
+	// caughtUp becomes true at the first linearizable read. Until then, the member may be applying log entries with old timestamps.
 	caughtUp atomic.Bool
 
 	// last is the position of the last applied log entry. Only the goroutine that applies entries uses it.
@@ -37,7 +36,7 @@ type timeline struct {
 
 // termClock relates the cluster time to this member's local clock, for one Raft term.
 type termClock struct {
-	// start is the cluster time, and revision the store revision, just before this member applied its first log entry of this term.
+	// These fields hold the store's timestamp and revision from just before the first applied entry of this term.
 	start    kv.Time
 	revision kv.Revision
 	// offset is the local clock minus the timestamp of an arriving log entry. The smallest value seen is kept, because it contains the
@@ -85,8 +84,8 @@ func (l *timeline) record(at replica.Position) {
 	} else if at.Now == last.Now {
 		return
 	}
-	// Skip old entries, for example while this member catches up. Their timestamps are in the past, and would give a wrong offset
-	// between the cluster time and the local clock.
+	// Compare the entry's timestamp with the local clock only if the entry is new. Old entries, such as those applied while catching
+	// up, would give a wrong offset.
 	if at.Now == 0 || !l.caughtUp.Load() || at.Term != l.currentTerm() {
 		return
 	}
@@ -99,8 +98,8 @@ func (l *timeline) record(at replica.Position) {
 	}
 }
 
-// revisionAt returns the revision that was current at a past moment t, or 0 if that revision is unknown or compacted. For the moment
-// five real minutes ago, pass the current cluster time minus five minutes.
+// revisionAt returns the revision that was current at a past time, or 0 if it is unknown or compacted. To look back five minutes,
+// subtract five minutes from the current [kv.Time].
 func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	term, t, known := l.find(t)
 	rev := l.state.RevisionAt(t)
@@ -118,9 +117,8 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find converts a past moment to a Raft term and a timestamp in the log. [timeline.revisionAt] explains how t specifies the moment.
-//
-// The boolean is false if the moment is too old to convert. The returned time is then only a lower bound.
+// find converts the time that was passed to [timeline.revisionAt] to a Raft term and a log timestamp. If the time is too old to
+// convert, it returns false, and the timestamp is only a lower bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

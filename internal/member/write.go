@@ -231,12 +231,12 @@ func (n *Node) authorizeTxn(ctx context.Context, t *kv.Txn) error {
 	return view.AuthorizeTxn(t)
 }
 
-// authorizeEarly checks the caller's permissions for t before t is proposed. If the check fails, it waits until this member
-// has applied all committed entries and checks again, because the local permissions may be outdated.
+// authorizeEarly checks the caller's permissions for a transaction before it is proposed.
 func (n *Node) authorizeEarly(ctx context.Context, t *kv.Txn) error {
 	if n.authorizeTxn(ctx, t) == nil {
 		return nil
 	}
+	// The local permissions may be outdated. Apply all committed entries and check again.
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return err
 	}

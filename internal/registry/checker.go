@@ -332,9 +332,9 @@ type thresholds struct {
 	isNew               bool          // the instance has not been up yet, so one failure marks it as down
 }
 
-// setDisabled records, after each health check, whether the service instance is in maintenance. An instance that is down for too long
-// is removed; see [service.Check.RemoveAfter]. Maintenance must not count as such downtime, so it resets t.downSince.
+// setDisabled records whether the service instance is in maintenance. Call it after each health check.
 func (t *thresholds) setDisabled(disabled bool) {
+	// Maintenance must not count as downtime, or [service.Check.RemoveAfter] would remove the instance.
 	if disabled || t.disabled {
 		t.downSince = time.Now()
 	}
@@ -358,8 +358,8 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// A new service instance goes down after one failed check instead of DownAfter. Start its removal countdown that much later, so
-		// that it is not removed sooner than other instances.
+		// A new service instance is marked as down at its first failed check, earlier than other instances. Delay its removal to make
+		// up for that.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}

@@ -33,8 +33,8 @@ type crashKey struct {
 	obsolete bool
 }
 
-// instanceWritten updates the crash tracking after the key of a service instance was written or deleted. An expired key counts as a
-// crash. The second argument is the key's previous content, or zero if that was missing or invalid. The caller holds m.mu.
+// instanceWritten updates the crash records after a service instance's key was written or deleted. Pass the instance as it was before,
+// or zero if it was missing or invalid. The caller holds m.mu.
 func (m *mirror) instanceWritten(ref servicekey.Ref, before service.Instance, exists bool) {
 	delete(m.crashes.unrecorded, ref)
 	stored, isStored := m.crashes.stored[ref]
@@ -44,6 +44,7 @@ func (m *mirror) instanceWritten(ref servicekey.Ref, before service.Instance, ex
 		stored.obsolete = true
 		m.crashes.stored[ref] = stored
 		mark(m.forSupervisor, ref)
+	// An instance whose key has expired counts as crashed.
 	case !exists && wasInService && m.member.IsExpiry(m.revision):
 		m.crashes.unrecorded[ref] = expiry{instance: before, at: time.Now(), revision: m.revision}
 		mark(m.forSupervisor, ref)
@@ -88,7 +89,8 @@ func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 
 // isRecent reports whether a service instance expired at most expiryWindow ago.
 func (m *mirror) isRecent(e expiry) bool {
-	// Check the age of the revision too. By the local clock, old expiries look new when a restarted member replays its log.
+	// A restarted member replays old expiries from its log, and they look new by the local clock. So also check how old their revision
+	// is.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(expiryWindow.Milliseconds()))
 	return time.Since(e.at) <= expiryWindow && e.revision > oldest
 }

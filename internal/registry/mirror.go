@@ -76,8 +76,7 @@ func (m *mirror) reset() {
 	clear(m.byAddress)
 }
 
-// apply copies the changed keys of view into the mirror. If first is true, view contains all keys
-// and replaces the content of the mirror.
+// apply copies the changed keys into the mirror. The boolean means that the view has all keys, and replaces the mirror's content.
 func (m *mirror) apply(view *keymirror.View, first bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

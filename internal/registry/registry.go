@@ -46,11 +46,10 @@ type Member interface {
 	LocalMembers() []kv.Member
 	// ListenAddrs returns the addresses on which the member listens for other members.
 	ListenAddrs() []string
-	// HasRegistryKeys reports whether the service registry is in use: a key under [servicekey.Root] exists, or was written since this
-	// member started.
+	// HasRegistryKeys reports whether a key under [servicekey.Root] exists, or was written since this member started.
 	//
-	// Ask again when a returned channel is closed. "written" is closed at the first write of such a key. "replaced" is closed when a
-	// snapshot replaces the state.
+	// Call it again when either channel is closed. The first channel signals the first write of a registry key, and the second an
+	// installed snapshot.
 	HasRegistryKeys() (exists bool, written, replaced <-chan struct{})
 	// IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
 	IsExpiry(kv.Revision) bool

@@ -123,8 +123,8 @@ func (s *supervisor) retain(ctx context.Context, retentions map[string]retention
 			s.log.Info("the mass failure of a service has ended", "service", name)
 		}
 	}
-	// Wait until the in-memory copy of the registry (s.mirror) contains the keys that were just written. Otherwise the supervisor could
-	// write them again, or wrongly conclude that the mass failure has ended.
+	// Wait until the in-memory copy of the registry has the keys that were just written. The next round could otherwise write them
+	// again, or wrongly conclude that the service has recovered.
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	for len(puts) > 0 && s.mirror.currentRevision() < rev && retry.Sleep(ctx, time.Millisecond) {

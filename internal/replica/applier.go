@@ -52,8 +52,7 @@ func (a *Applier) Reset(s SnapshotInfo) {
 	a.time = s.Time
 }
 
-// Snapshot returns the index, term and cluster time of the current state. The other
-// fields are not set.
+// Snapshot returns the index, term and log timestamp of the current state. The other fields are not set.
 func (a *Applier) Snapshot() SnapshotInfo {
 	return SnapshotInfo{Index: a.index, Term: a.term, Time: a.time}
 }

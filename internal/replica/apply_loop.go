@@ -12,10 +12,7 @@ type applyWork struct {
 	queued time.Time // zero if times are not recorded
 }
 
-// runTasks executes the queued tasks for the state machine until the replica stops.
-//
-// While the queue is empty, it lets the state machine clean up (Machine.Maintain). Running reads can block a part of that work, so it
-// is retried every second.
+// runTasks executes the queued tasks for the state machine until the replica stops. Between tasks, it lets the state machine clean up.
 func (r *Replica) runTasks() error {
 	idle := wakeup.After(time.Second)
 	more := true // the machine has more to clean up
@@ -51,6 +48,7 @@ func (r *Replica) runTasks() error {
 		case <-r.stopped():
 			return nil
 		case <-r.tasks.wake:
+		// Running reads can block a part of the cleanup, so retry it every second.
 		case <-idle:
 			idle = wakeup.After(time.Second)
 			more = r.cfg.Machine.Maintain()

@@ -136,8 +136,8 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// A snapshot that does not match the log must be newer than all committed entries. Loading an older one would undo a disaster
-	// recovery and all later writes.
+	// A snapshot that conflicts with the log is usable only if it is newer than all committed entries. An older one may predate a
+	// disaster recovery, and loading it would lose all writes since then.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
 	}
@@ -219,8 +219,8 @@ func RestoreState(cfg Config) (SnapshotInfo, error) {
 	return info, nil
 }
 
-// ResetBatch returns the log write that discards all entries, so that the log continues after the snapshot at the position at. state
-// is the current hard state of the log.
+// ResetBatch returns a log write that discards all entries, so that the log continues after a snapshot. Pass the log's current hard
+// state and the snapshot's position.
 func ResetBatch(state HardState, at LogPosition) Batch {
 	if at.Term > state.Term {
 		state = HardState{Term: at.Term} // the vote belongs to the old term

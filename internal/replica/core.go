@@ -227,8 +227,8 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// The leader has a limited number of slots for uncommitted proposals. Free the slots of committed ones now. If this waited until
-	// [Core.Take], commands from followers could take every slot and starve the leader's own.
+	// The leader limits its uncommitted proposals, so stop counting the committed ones right away. If this waited until [Core.Take],
+	// forwarded commands could use up the limit and starve the leader's own.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}
@@ -262,13 +262,14 @@ func (c *Core) Take() Output {
 	return out
 }
 
-// advance sets the time and checks all timeouts. If the process was paused, the timers advance by only about one heartbeat interval.
-// Otherwise the member would start an election before it has read the messages that arrived during the pause.
+// advance sets the time and checks all timeouts.
 func (c *Core) advance(now int64) {
 	c.now = max(c.now, now)
 	tick := int64(c.options.TickInterval)
 	expected := max(c.lastTick+int64(c.options.HeartbeatInterval), c.nextTick)
 	if late := c.now - expected; late > tick {
+		// The process was suspended. Do not count that time, or the member would start an election before it reads the messages that
+		// have arrived meanwhile.
 		c.skipPause(late / tick * tick)
 	}
 	c.detector.setTime(c.now, c.processPaused)

@@ -12,8 +12,8 @@ import (
 // noIndex is greater than all indexes.
 const noIndex = math.MaxUint64
 
-// clusterClock computes the cluster time in milliseconds. A new leader continues from
-// the last cluster time in its log.
+// clusterClock produces the timestamps of log entries, in milliseconds. They are called cluster time. A new leader continues from the
+// last timestamp in its log.
 type clusterClock struct {
 	logged int64 // greatest cluster time in the log
 	base   int64 // cluster time when this member became leader
@@ -43,8 +43,7 @@ func (c *Core) observeTime(e *raftpb.Entry) {
 	}
 }
 
-// entryTime returns the cluster time of an entry, or false for an entry that raft has
-// created, which has no time.
+// entryTime returns the timestamp of a log entry. It returns false for the raft library's own entries, which have none.
 func entryTime(e *raftpb.Entry) (int64, bool) {
 	data := e.GetData()
 	if len(data) == 0 {

@@ -29,17 +29,18 @@ type commitMessages struct {
 
 	// lastCommit is when the leader last sent a MsgApp that carried only a new commit index.
 	lastCommit int64
-	// sequential is true if a client seems to wait for each write before it sends the next. The sign is a new write within
-	// commitDelay/2 after lastCommit.
+	// sequential is true if the last write came right after a commit. This suggests a client that waits for each write before it sends
+	// the next.
 	sequential bool
 	// forwardedUntil is the end of the forwardingTime.
 	forwardedUntil int64
 }
 
-// delayAppend reports whether it has held back the MsgApp m. It does so if m only carries a new commit index, and another MsgApp will
-// probably follow soon. Each new MsgApp replaces the one held back for the same follower.
+// delayAppend holds back a MsgApp that carries only a new commit index, if another MsgApp is likely to follow soon. It returns true if
+// it has done so.
 func (c *Core) delayAppend(m *raftpb.Message) bool {
 	s := &c.commits
+	// This message supersedes any that was held back for the same follower.
 	s.delayed = slices.DeleteFunc(s.delayed, func(old *raftpb.Message) bool { return old.GetTo() == m.GetTo() })
 	if len(s.delayed) == 0 {
 		s.sendAt = 0

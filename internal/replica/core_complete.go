@@ -44,8 +44,7 @@ func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 	}
 }
 
-// recordCompletion records which membership changes are complete; see [State.Complete]. The leader sends this information as a log
-// index in its heartbeat m.
+// recordCompletion reads from the leader's heartbeat up to which log index all membership changes are complete; see [State.Complete].
 func (c *Core) recordCompletion(m *raftpb.Message) {
 	switch {
 	case m.GetIndex() != 0:

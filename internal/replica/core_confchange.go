@@ -114,11 +114,12 @@ func (c *Core) failLocalChange(id uint64, err error) {
 	}
 }
 
-// localChangesApplied updates this member's pending configuration changes after a log entry of the given term was applied. It removes
-// the changes in ids, which were applied. It fails the remaining changes from earlier terms, because they can no longer be committed.
+// localChangesApplied removes the applied configuration changes from this member's pending list. Pass the term of the last applied
+// entry.
 func (c *Core) localChangesApplied(ids []uint64, term uint64) {
 	c.conf.local = slices.DeleteFunc(c.conf.local, func(l localChange) bool {
 		applied := slices.Contains(ids, l.id)
+		// A change from an earlier term can no longer be committed.
 		if !applied && l.term < term {
 			c.respond(ResponseConfChange, l.id, ErrLeaderChanged)
 		}
@@ -213,14 +214,14 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	}
 	d := c.detector
 	majorityStores := len(filter(voters, d.storesInTime)) > len(voters)/2
-	// The margin is how many more voters can fail without a loss of the majority. Require a margin of at least 0 after the change. If
-	// the margin is already negative, accept a change that keeps or raises it, because a repair can take several changes.
+	// A healthy majority must remain after the change. If there is none now, the change only must not make things worse, because a
+	// repair can take several changes.
 	requiredMargin := min(0, d.margin(c.conf.state.GetVoters()))
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// The change is not safe now. But if a majority of the new voter set seems to be running, ask the caller to retry. After a start or
-	// an election, healthy voters need time to open and test their connections.
+	// The change may become safe soon, because voters need time to test their connections after a start or an election. Let the caller
+	// retry if most of them seem to be running.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending
@@ -277,15 +278,15 @@ func (c *Core) proposeChange() {
 	p.stepped = true
 }
 
-// retryLeaveJoint keeps an idle leader from staying in a joint configuration, which would block further membership changes. raft tries
-// to leave that configuration only when an entry is applied. An attempt during a leadership transfer is dropped. retryLeaveJoint
-// appends an empty entry to trigger a new attempt.
+// retryLeaveJoint keeps an idle leader from getting stuck in a joint configuration. This can happen because raft drops its proposal to
+// leave that configuration during a leadership transfer.
 func (c *Core) retryLeaveJoint() {
 	if !c.conf.isJoint() || !c.isLeader() || c.conf.transferring {
 		return
 	}
 	isIdle := c.state.Applied == c.writes.lastIndex && !c.node.HasReady()
 	if isIdle {
+		// raft tries to leave the joint configuration whenever an entry is applied, so give it an empty one.
 		_ = c.node.Propose(nil) // the next Take tries again
 	}
 }

@@ -14,8 +14,7 @@ func (d *detector) setTime(now, paused int64) {
 	d.now = now - paused
 }
 
-// setRoster updates the failure detector for a new Raft configuration. The detector forgets all non-members. For a new member, it
-// assumes that the last message arrived one election timeout ago.
+// setRoster updates the failure detector for a new Raft configuration.
 func (d *detector) setRoster(r roster) {
 	d.roster = r
 	old := d.contacts
@@ -23,6 +22,7 @@ func (d *detector) setRoster(r roster) {
 	for _, id := range r.members {
 		last, ok := old[id]
 		if !ok {
+			// Treat a new member as if its last message had arrived one election timeout ago.
 			last = contact{at: d.now - d.timeouts(1), realAt: d.realNow - d.timeouts(1)}
 			d.peer(id).workedAt = d.now
 		}

@@ -6,16 +6,14 @@ import "slices"
 // clique is a set of voters in which every pair has a link. Members do not relay entries or commands, so a client can write only
 // through a member that has a link to the leader.
 
-// isOlderProgram reports whether a member seems to run a Concord version before 0.4.0. Such a member sends messages, but no health
-// information for two election timeouts ([workLimit]).
-//
-// The failure detector assumes that the connections of such a member work. Otherwise, all old members would count as failed during an
-// upgrade.
+// isOlderProgram reports whether a member seems to run a Concord version before 0.4.0. Those versions send no health reports. Their
+// connections are assumed to work, so that they do not count as failed during an upgrade.
 func (d *detector) isOlderProgram(id uint64) bool {
 	p := d.peer(id)
 	if id == d.id || !d.responds(id) {
 		return false
 	}
+	// Check whether the member keeps sending messages, but has sent nothing about its health for a while.
 	lastEvidence := max(p.noticeAt, p.report.at)
 	return d.contacts[id].at-lastEvidence >= d.timeouts(workLimit)
 }
@@ -55,8 +53,8 @@ func filter(ids []uint64, keep func(uint64) bool) []uint64 {
 	return slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool { return !keep(id) })
 }
 
-// linkedTo returns the members in among that can exchange large messages with the member id. The result includes id itself if among
-// contains it.
+// linkedTo filters a list of members, keeping those that can exchange large messages with the given member. A member counts as linked
+// to itself.
 func (d *detector) linkedTo(id uint64, among []uint64) []uint64 {
 	return filter(among, func(other uint64) bool { return d.linked(id, other) })
 }
@@ -86,7 +84,7 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	if len(neighbors) == len(ids) {
 		return len(ids)
 	}
-	// The largest group either leaves out the least connected voter, or contains only that voter and its neighbors.
+	// Search twice for the largest fully connected group: first without the voter that has the fewest connections, then with it.
 	size := largestClique(filter(ids, func(id uint64) bool { return id != worst }), linked)
 	if len(neighbors) > size && len(ids) <= exactCliques {
 		size = max(size, largestClique(neighbors, linked))
@@ -94,22 +92,21 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	return size
 }
 
-// margin returns how many more voters can fail before the majority is lost. It is negative if the majority is already lost.
-//
-// A voter counts only if it works and has not announced a stop. All counted voters must also be able to exchange large messages with
-// each other. Only the leader can call margin.
+// margin returns how many more voters can fail before the majority is lost. It is negative if the majority is already lost. Only the
+// leader can call it.
 func (d *detector) margin(voters []uint64) int {
 	dependable := filter(voters, func(id uint64) bool { return d.works(id) && d.departureOf(id) != Stopping })
 	majority := len(voters)/2 + 1
+	// Count only voters that can all exchange large messages with each other.
 	return largestClique(dependable, d.linked) - majority
 }
 
-// tolerance returns how many more voters can fail before commits stop; see [Peers.Tolerance]. It returns -1 if no majority stores log
-// entries in time, or if this member is stuck ([State.Stuck]). During joint consensus, it returns the minimum for the old and the new
-// voters.
+// tolerance returns how many more voters can fail before commits stop, or -1 if they have already stopped; see [Peers.Tolerance]. The
+// argument is [State.Stuck].
 func (d *detector) tolerance(stuck bool) int {
 	tolerance := len(d.roster.members)
 	storesEntries := func(id uint64) bool { return d.storesInTime(id) && d.faultOf(id) != FaultNoDirectory }
+	// Joint consensus needs both the old and the new voters, so the weaker set decides.
 	for _, voters := range [...][]uint64{d.roster.voters, d.roster.outgoingVoters} {
 		if len(voters) == 0 {
 			continue
@@ -118,8 +115,7 @@ func (d *detector) tolerance(stuck bool) int {
 		if stuck || !majorityStores {
 			return -1
 		}
-		// A majority still stores log entries, so treat a negative margin as 0. A negative tolerance would wrongly say that the cluster
-		// has lost its majority.
+		// A majority still stores log entries, so the result must not be negative. That would mean that the majority is lost.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
 	}
 	return tolerance
@@ -158,8 +154,7 @@ func (d *detector) gradeOf(id uint64) grade {
 	return gradeReachesMajority
 }
 
-// reportsNoFault reports whether a member has stated that it has no fault. Unlike the method works, it does not require a working
-// connection between that member and this one.
+// reportsNoFault reports whether a member says that it is healthy. This can be true even if its connection to this member is broken.
 func (d *detector) reportsNoFault(id uint64) bool {
 	if r := d.reportOf(id); r != nil && r.fault == NoFault {
 		return true

@@ -84,8 +84,7 @@ func (d *detector) startCheck() bool {
 	return true
 }
 
-// check updates the health report of this member. It returns true if the caller must now send the health messages (notice, ping and
-// probe). That is the case twice per election timeout, and at once if the report has changed.
+// check updates this member's health report. It returns true if the caller must now send health messages to the other members.
 func (d *detector) check(f ownFacts) (send bool) {
 	d.self.applied.observe(f.applied, f.commit, d.now)
 	if f.applied >= f.lastIndex {
@@ -111,6 +110,7 @@ func (d *detector) check(f ownFacts) (send bool) {
 		}
 	}
 
+	// Send a changed report at once, and an unchanged one twice per election timeout.
 	changed := r.condition != old.condition || !slices.Equal(r.receivesFrom, old.receivesFrom)
 	if !changed && d.now < d.nextSendAt {
 		return false

@@ -41,11 +41,12 @@ func (d *detector) recentSetbacks(id uint64) setbacks {
 }
 
 // remainingPause returns how long the leader must still wait before a non-urgent leadership transfer to the given voter; see
-// [Standing.Pause]. The wait restarts with each new leader. This keeps an overloaded cluster, in which every leader looks slow, from
-// changing leaders constantly.
+// [Standing.Pause].
 func (d *detector) remainingPause(id uint64) time.Duration {
 	s := d.recentSetbacks(id)
 	pause := backoff.Doubled(firstPause*d.electionTimeout, s.count, maxPause*d.electionTimeout)
+	// Each new leader starts the wait again. In an overloaded cluster, every leader looks slow, and the leadership would otherwise move
+	// constantly.
 	elapsed := time.Duration(d.now - max(s.lastAt, d.roleSince))
 	return max(0, pause-elapsed)
 }

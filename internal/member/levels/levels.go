@@ -45,8 +45,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// Refuse to lower the feature level. A request for level 3 or more always passes this check, because applications written for
-	// Concord 0.3.0 request level 3 even in a newer cluster.
+	// Reject a level below the current one, but only if it is also below 3. Applications written for Concord 0.3.0 request level 3 even
+	// in a newer cluster, and must not fail.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
@@ -81,8 +81,8 @@ func (a *Admin) change(level uint32) machine.SettingsChange {
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))
 	reaches3 := a.Machine.ClusterLevel() < machine.Level3 && level >= machine.Level3
 	odd := (voters - 1) | 1 // rounded down to an odd number
-	// From feature level 3 on, the autopilot demotes surplus voters. Raise the default number of voters, so that voters that an
-	// operator has promoted can stay.
+	// From feature level 3 on, the autopilot demotes voters beyond its target number. Raise the target, so that the upgrade does not
+	// undo an operator's promotions.
 	if reaches3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
 		c.Voters = &odd
 	}

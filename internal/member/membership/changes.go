@@ -92,7 +92,7 @@ func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
 	return err
 }
 
-// MoveLeader transfers the leadership to the voter with the ID to. If to is 0, the leader selects a voter.
+// MoveLeader transfers the leadership to the given voter. With the ID 0, the leader selects one.
 func (ms *Membership) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err
@@ -117,8 +117,8 @@ func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.Memb
 	return err
 }
 
-// changeOnLeader executes a membership change, and forwards it to the leader if necessary. If tryHere returns true, this member first
-// tries the change itself. ErrNoLeader guarantees that nothing was changed.
+// changeOnLeader executes a membership change, and forwards it to the leader if necessary. The callback says whether to try the change
+// locally first. ErrNoLeader guarantees that nothing was changed.
 func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.MemberChange, tryHere func() bool) error {
 	for {
 		if tryHere() {
@@ -169,12 +169,11 @@ var errIncomplete = &kv.Error{
 		"keep the previous members running, because the others may still need their votes",
 }
 
-// changeAndComplete changes the membership.
-//
-// After a removal or demotion, the caller may destroy the affected member. So the method waits until the remaining voters have recorded
-// on disk that the change is committed. After other changes it does not wait, because a new voter may not be running yet.
+// changeAndComplete changes the membership. After a removal or demotion, it waits until the affected member can safely be destroyed;
+// see [Membership.AwaitChanges].
 func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.MemberChange) error {
 	err := ms.changeAsLeader(ctx, 0, changes)
+	// Do not wait after an addition or a promotion, because the new voter may not be running yet.
 	releasesMember := slices.ContainsFunc(changes, func(c machine.MemberChange) bool {
 		return c.Op != machine.AddMember && c.Op != machine.PromoteMember
 	})

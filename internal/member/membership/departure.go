@@ -61,8 +61,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 		case <-time.After(pause):
 		}
 	}
-	// If a learner has replaced this member as a voter, give it time to copy this member's change history. A member that leaves for
-	// good waits in RemoveMember instead.
+	// Before stopping, let the voter that replaces this member copy its change history. For a member that leaves the cluster,
+	// RemoveMember takes care of this.
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
@@ -93,16 +93,16 @@ func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) depar
 		// this member as a voter, keep this member running and ask the leader again.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
-		// Retry briefly even without a learner, because the leader may be shutting down too. The next leader can say whether the
-		// cluster keeps its quorum without this member.
+		// Retry briefly even if no learner could replace this member. The leader may be shutting down too, and its successor can tell
+		// whether this member is still needed.
 		isWorthWaiting := hasLearner || time.Now().Before(retryUntil)
 		return departResponse{Needed: canRetry && isWorthWaiting}
 	}
 	return response
 }
 
-// reachesMajority reports whether this member is connected to a majority of the voters, counting itself. Without a majority, a stopping
-// member does not wait for a learner to take over its vote. So the last members of a cluster that shuts down stop without delay.
+// reachesMajority reports whether this member is connected to a majority of the voters, counting itself. If not, a stopping member need
+// not wait for a replacement.
 func (ms *Membership) reachesMajority() bool {
 	c := ms.CountVoters()
 	reached := c.Connected

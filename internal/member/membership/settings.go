@@ -23,8 +23,8 @@ func (ms *Membership) SetAutopilot(ctx context.Context, a kv.Autopilot) error {
 	return ms.ChangeAutopilot(ctx, func(old *kv.Autopilot) { *old = a })
 }
 
-// ChangeAutopilot calls edit with the current autopilot settings, and stores only the fields that edit has changed. Concurrent
-// changes of other fields are therefore not lost.
+// ChangeAutopilot lets the callback edit the autopilot settings. It stores only the changed fields, so that concurrent changes of other
+// fields are not lost.
 func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopilot)) error {
 	if ms.host.OperatorManaged {
 		return kv.Errorf(kv.FailedPrecondition, "this cluster has no autopilot: its members are added and removed manually, as in etcd")
@@ -45,7 +45,7 @@ func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopil
 	})
 }
 
-// Unless returns the pointer p, or nil if *p equals the parameter old. It is used to omit unchanged settings from a change.
+// Unless returns nil if *p == old, and otherwise p. It is used to omit unchanged settings from an update.
 func Unless[T comparable](p *T, old T) *T {
 	if p != nil && *p == old {
 		return nil

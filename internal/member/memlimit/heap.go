@@ -27,8 +27,7 @@ const heapWindow = 3 * time.Second
 
 // Needed returns how many bytes the process needs for live Go objects, stacks and the Go runtime.
 //
-// It subtracts the bytes that running requests have reserved, which the callback must return. The callback may be slow: it runs at most
-// once per garbage collection.
+// Memory reserved by running requests does not count. The callback returns its size, and is called at most once per garbage collection.
 func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
@@ -46,7 +45,7 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	permanent := func() int64 {
 		// Subtract the memory that running requests have reserved.
 		if n := len(h.samples); n > 0 {
-			// Requests may use less than they reserve, so do not let the subtraction go below the previous measurement.
+			// Requests may use less memory than they have reserved. To avoid subtracting too much, stop at the previous measurement.
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}
 		return max(live-temporary(), 0)

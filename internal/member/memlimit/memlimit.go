@@ -43,8 +43,8 @@ const (
 	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per (memory limit / checkShare) written
 	// bytes.
 	checkShare = 256
-	// When the memory is full, all old revisions are compacted if that frees enough. It must free more than 1/fullHistory of the memory
-	// limit, and more than minHistory bytes.
+	// When the memory is full, a compaction of all old revisions is only worthwhile if they exceed both of these sizes: (memory limit /
+	// fullHistory), and minHistory bytes.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -97,9 +97,8 @@ type Monitor struct {
 	fullPeers  map[kv.MemberID]fullPeer // other members that are full
 }
 
-// New returns a Monitor for the given memory limit in bytes; 0 means no limit. The callback state
-// returns the size of the stored data in bytes. The callback heap returns the size of all other
-// memory that the process uses; see [Heap].
+// New returns a Monitor for the given memory limit; 0 means no limit. The first callback measures the stored data, and the second all
+// other memory of the process (see [Heap]). All sizes are in bytes.
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]fullPeer{}}
 	m.maxState = math.MaxInt64
@@ -380,8 +379,8 @@ func (m *Monitor) Borrow(size int64) bool {
 	return true
 }
 
-// FitsState reports whether the replicated state can grow by the given number of bytes. It ignores all other memory use, so call it
-// only for a bounded set of small keys. Even those need a check, because their old revisions can pile up.
+// FitsState reports whether the stored data, including old revisions, has room to grow by the given number of bytes. It ignores all
+// other memory use, so use it only for a limited number of small keys.
 func (m *Monitor) FitsState(size int64) bool { return m.limit == 0 || m.state()+size < m.ceiling() }
 
 // ceiling returns the memory use, in bytes, up to which [Monitor.Borrow] and [Monitor.FitsState] accept writes. It is 15/16 of the

@@ -19,18 +19,16 @@ const (
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
 )
 
-// paces limits the write rate of each key prefix that has a quota. Every accepted write moves until[prefix] forward by the time that
-// the write costs at the allowed rate. A new write must wait while until[prefix] is too far in the future.
+// paces limits the write rate of each key prefix that has a quota.
 type paces struct {
-	mu    sync.Mutex
+	mu sync.Mutex
+	// For each prefix, this is when the accepted writes would be finished at the allowed rate. New writes wait if that is too far in
+	// the future.
 	until map[string]time.Time
 }
 
-// Pace slows down writes to a key prefix that has a quota. Quotas do not count old revisions, so a fast writer could otherwise fill the
-// memory with them.
-//
-// Pace delays one write of the given size in bytes. If the delay would be too long, Pace rejects the write, unless shrinks() reports
-// that the write frees space.
+// Pace delays a write of the given size in bytes to a key prefix that has a quota. Quotas do not count old revisions, so a fast writer
+// could otherwise fill the memory with them.
 func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks func() bool) error {
 	free := m.free.Load()
 	if m.limit == 0 || free < 0 {
@@ -43,6 +41,7 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	if wait <= 0 {
 		return nil
 	}
+	// Reject a write that would wait too long, unless it frees space.
 	if wait > maxPaceWait && !shrinks() {
 		message := fmt.Sprintf("the writes to %q are too fast for the free memory; nothing was done, try again later", prefix)
 		return &kv.Error{Code: kv.ResourceExhausted, Message: message, Err: kv.ErrOverloaded}

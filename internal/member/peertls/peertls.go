@@ -166,8 +166,8 @@ func (t *TLS) track(tlsConn *tls.Conn, raw net.Conn) *conn {
 	return c
 }
 
-// CloseUnless closes the connections whose handshake is complete and for which accept returns false. It
-// returns the number of closed connections.
+// CloseUnless closes the connections that the callback rejects, and returns their number. It skips connections that are still in the
+// handshake.
 func (t *TLS) CloseUnless(accept func(*tls.ConnectionState) bool) (closed int) {
 	rejected := t.rejected(accept)
 	for _, c := range rejected {

@@ -87,8 +87,8 @@ func violationError(v *kv.Violation) error {
 	return kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
 }
 
-// judge validates the schemas that a transaction stores, and the data that it would leave behind. With override=true, it skips the
-// data. The Effect is nil if the transaction fails before the validation, for example for lack of permission.
+// judge validates the schemas and the data that a transaction would leave behind. The returned Effect is nil if the transaction fails
+// before the validation, for example for lack of permission.
 func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Effect, *kv.Violation, error) {
 	view := h.Machine.ViewAs(h.Caller(ctx))
 	defer view.Close()
@@ -107,6 +107,7 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 			return &e, nil, err
 		}
 	}
+	// An override skips only the validation of the data. New schemas must still be valid.
 	if override {
 		return &e, nil, nil
 	}
@@ -129,7 +130,7 @@ func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
 	}
-	// Check this even if the caller skips the initial validation. Each later write also reveals whether the stored values match.
+	// Require read permission even if the stored values are not validated now. Each later write reveals whether they match the schema.
 	if err := authorizePrefix(view, s.Prefix); err != nil {
 		return fmt.Errorf("%w: a strict schema needs the permission to read the prefix %q", err, s.Prefix)
 	}
@@ -169,7 +170,7 @@ func (h *Host) compiles(s kv.Schema) error {
 	return nil
 }
 
-// validateAll checks all keys under the prefix of the strict schema s against s, as if one transaction wrote all of them.
+// validateAll checks all keys under a schema's prefix together, as if one transaction wrote them; see [kv.Schema.Strict].
 func (h *Host) validateAll(ctx context.Context, s *machine.Schema, keys []kv.Op) (*kv.Violation, error) {
 	if v := schemakey.CheckLimits(s.Prefix, keys); v != nil || len(keys) == 0 {
 		return v, nil

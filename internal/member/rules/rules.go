@@ -89,8 +89,8 @@ func (h *Host) changeQuota(ctx context.Context, c *kv.QuotaChange) (kv.Quota, er
 	return *result.(*kv.Quota), nil
 }
 
-// authorizeCount checks that the creator of a quota may read the quota's key prefix. Otherwise, an attacker could guess key names
-// letter by letter: create quotas for "a", "ab", and so on, and watch their usage in the public metrics.
+// authorizeCount keeps quotas from revealing key names. A quota's usage is visible in the public metrics, so quotas for "a", "ab", and
+// so on would reveal a name letter by letter.
 func (h *Host) authorizeCount(ctx context.Context, c *kv.QuotaChange) error {
 	removes := c.MaxBytes == nil && c.MaxKeys == nil
 	if removes || strings.HasSuffix(c.Prefix, "/") {

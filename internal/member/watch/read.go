@@ -114,9 +114,7 @@ type OrderedHandler interface {
 	Admit(from, to kv.Revision) kv.Revision
 }
 
-// deliverNext passes the next events to the handler. It returns the number of events and the last
-// revision that it has read. If the events are so large that memory must be reserved for them,
-// deliverNext reads them twice. The first read only measures their size.
+// deliverNext passes the next events to the handler. It returns the number of events and the last revision that it has read.
 func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more bool, err error) {
 	limit := readLimit{last: r.to, reserved: math.MaxInt64}
 	if w.req.Reserve != nil {
@@ -126,6 +124,7 @@ func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more boo
 	if err != nil || !limit.exceeded() {
 		return events, limit.last, more, err
 	}
+	// The events are large, so the first read has only measured them. Reserve memory and read them again.
 	if h, ok := w.handler.(OrderedHandler); ok { // before the reservation, because the other watches may need this memory
 		r = r.upTo(h.Admit(r.from, r.to))
 	}

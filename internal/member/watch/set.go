@@ -15,9 +15,9 @@ import (
 
 // Member is the member that serves the watches.
 type Member interface {
-	// AdmitWatch checks that r is valid, and that the client may read the watched keys. It returns the client's identity, or nil if the
-	// client may read all keys. For a watch that starts at the current revision, it first waits until the member has applied all
-	// acknowledged writes.
+	// AdmitWatch validates and authorizes a watch request. It returns the client's identity, or nil if the client may read all keys.
+	//
+	// If the request has no start revision, AdmitWatch first waits until all acknowledged writes are applied.
 	AdmitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, error)
 	// Stopped returns a channel that is closed when the member stops serving requests. StopReason returns the
 	// reason.
@@ -163,7 +163,7 @@ func (s *Set) Parked() (open, idle int) {
 	return len(s.open), idle
 }
 
-// Lag describes a watch that is behind: it has not yet delivered the revisions that start at the field From.
+// Lag describes a watch that has fallen behind. Lag.From is the first revision that it has not delivered.
 type Lag struct {
 	From      kv.Revision
 	Revisions int64

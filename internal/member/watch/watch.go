@@ -111,10 +111,10 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// Defer lets the caller send the events of several watches together. It calls f once the watches now in the queue have had their turn,
-// waiting for at most maxDeferral watches. f may block.
+// Defer calls f after the other queued watches have run, so that their events can be sent together. At most maxDeferral watches run
+// first. f may block.
 //
-// If the queue is empty, Defer returns false and never calls f.
+// If no watch is queued, Defer returns false and never calls f.
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
 
 func (w *Watch) run() {
@@ -246,10 +246,10 @@ func (w *Watch) follow() error {
 	}
 }
 
-// skipUnchanged advances w.next past the revisions that did not change the watched keys. This keeps an idle watch from failing if a
-// snapshot drops those revisions.
+// skipUnchanged moves w.next past the revisions that did not change the watched keys. An idle watch then survives if a snapshot drops
+// those revisions.
 //
-// It empties w.watcher's list of changed revisions, so the caller must then read every revision from w.next on.
+// Afterwards, the watch no longer knows which revisions affect it, so the caller must read all of them from w.next on.
 func (w *Watch) skipUnchanged() {
 	next := w.watcher.NotifiedRevision() + 1
 	undelivered, _ := w.watcher.TakeRevisions(nil)
@@ -270,10 +270,10 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// wait blocks until the watch is woken, and reports whether the client has asked for a progress notification.
-//
-// A watch without a w.wake channel does not block. The error errParked then tells the caller to stop running the watch.
+// wait waits for new events, and reports whether the client has asked for a progress notification. If it returns errParked, the caller
+// must stop running the watch.
 func (w *Watch) wait() (progress bool, err error) {
+	// This watch has no goroutine of its own, so it must not block.
 	if w.wake == nil {
 		// Pause a busy watch, so that it delivers several revisions at once.
 		if w.pace.busy {

@@ -76,9 +76,12 @@ func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Me
 	})
 }
 
-// moveVote swaps the roles of a learner and a running voter if that serves one of three goals, in this order. (1) Members with
-// NeverVote are not voters. (2) The voters are spread evenly over the zones. (3) The preferred zone for the leader has a voter. A swap
-// never harms an earlier goal, so the swaps cannot go on forever.
+// moveVote replaces a running voter with a better placed learner. The goals are, most important first:
+//   - No member with NeverVote is a voter.
+//   - The voters are spread evenly over the zones.
+//   - The preferred zone for the leader has a voter.
+//
+// A swap never harms a more important goal, so the swaps come to an end.
 func (c *cluster) moveVote(d *Decision) *Action {
 	if !c.CanDemote || c.workingVoters < len(c.voters) {
 		return nil

@@ -105,8 +105,7 @@ func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Dura
 	return v
 }
 
-// whyUnfit returns why the learner cannot become a voter, for the field [Member.Unfit]. The map all contains the members of the Raft
-// configuration.
+// whyUnfit returns why the learner cannot become a voter, or "". The map contains every member of the Raft configuration.
 func whyUnfit(learner *replica.Peer, all map[kv.MemberID]replica.Peer) string {
 	stays := func(id uint64) bool { return all[kv.MemberID(id)].Departure == replica.Staying }
 	switch {

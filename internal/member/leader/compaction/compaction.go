@@ -14,8 +14,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Leader lets a Scheduler check whether this member is the Raft leader, read the cluster time, and propose commands. Its methods are
-// safe for concurrent use.
+// Leader gives a Scheduler access to Raft and to the clock that stamps log entries. Its methods are safe for concurrent use.
 type Leader interface {
 	// Leading returns the term of this leader, and the time since it applied the first entry of the
 	// term. The boolean result is false if this member is not the leader.

@@ -142,7 +142,8 @@ func (c *Checker) follow() {
 	c.noMajority = 0
 	c.lastLogged = ""
 	clear(c.clearFrom)
-	// Remember a hash mismatch until an alarm records it. Otherwise, this member could spread wrong data if it is elected again.
+	// Remember a hash mismatch until an alarm records it. If this member is elected again, it must still know not to send snapshots,
+	// because its data may be wrong.
 	recordsDifference := func(a kv.Alarm) bool { return a == NoMajorityAlarm() || a.Type == kv.AlarmDataMismatch }
 	if slices.ContainsFunc(c.cfg.Cluster.Alarms(), recordsDifference) {
 		c.disputedAt.Store(0)
@@ -191,8 +192,8 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	if len(ahead) == 0 {
 		return
 	}
-	// A follower may simply apply entries faster than this leader, or follow a newer leader. To rule that out, get a commit index that
-	// a majority confirms.
+	// Being ahead of this leader is not yet an error: a follower may apply entries faster, or follow a newer leader. So compare with a
+	// commit index that a majority confirms.
 	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
@@ -227,9 +228,8 @@ func (c *Checker) trackAlarms() {
 	}
 }
 
-// FoundNoMajority reports whether the members' state hashes differed at some log index, with no majority for any hash. One such
-// comparison is enough, whereas the [NoMajorityAlarm] needs several. The result is false again once a majority agrees at that index or
-// a later one.
+// FoundNoMajority reports whether the members' state hashes differ, and no hash has a majority. It is true from the first such
+// comparison, before the [NoMajorityAlarm] is raised, until a majority agrees again.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
 // trackDispute records whether a majority of the voters agrees on the state hash. Without that agreement, the leader sends no
@@ -258,8 +258,8 @@ func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	}
 }
 
-// checkSlowMember verifies the data of a member that lags too far behind for the regular hash comparison. It compares the state hashes
-// at older log indexes, which that member has applied. To limit the requests, each call checks only one lagging member, in turn.
+// checkSlowMember verifies the data of a member that lags too far behind for the regular hash comparison. It uses older log indexes,
+// which that member has applied.
 func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, compared kv.Index) {
 	var slow []kv.MemberID
 	var responding []kv.Member
@@ -276,6 +276,7 @@ func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, resp
 	if len(slow) == 0 {
 		return
 	}
+	// To limit the requests, the lagging members take turns: one per call.
 	slices.Sort(slow)
 	next, _ := slices.BinarySearch(slow, c.lastSlow+1)
 	c.lastSlow = slow[next%len(slow)]
@@ -337,8 +338,9 @@ func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) 
 	}
 }
 
-// AwaitMatch waits until this member (self) has the same state hash as a majority of the voters. Only hashes at a log index >= from()
-// count. The pause between two comparisons grows up to the given interval. AwaitMatch returns false if ctx ends first.
+// AwaitMatch waits until this member has the same state hash as a majority of the voters. It returns false if ctx ends first.
+//
+// The callback returns the lowest log index at which a match counts. The interval is the longest pause between two comparisons.
 func AwaitMatch(ctx context.Context, cluster Cluster, self kv.MemberID, from func() kv.Index, interval time.Duration) bool {
 	var indexes []kv.Index
 	for pause := time.Millisecond; ; pause = backoff.Next(pause, 0, interval) {
@@ -377,8 +379,8 @@ func requestHashes(ctx context.Context, cluster Cluster, members []kv.Member, in
 	return responses
 }
 
-// majorityApplied returns the highest index that a majority of the voters has applied. Comparing hashes at this index avoids waiting
-// for a slow member. If no majority has responded, it returns the lowest applied index of the responding voters.
+// majorityApplied returns the highest index that a majority of the voters has applied. Hashes at this index can be compared without
+// waiting for a slow member.
 func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.Index {
 	var applied []kv.Index
 	voters := 0
@@ -396,6 +398,7 @@ func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.I
 	}
 	slices.Sort(applied)
 	majority := voters/2 + 1
+	// If no majority has responded, this is the lowest index among the responses.
 	return applied[max(0, len(applied)-majority)]
 }
 

@@ -36,13 +36,14 @@ type Leader interface {
 type Deadlines interface {
 	// NextDeadline returns a time before which no lease or key expires.
 	NextDeadline() kv.Time
-	// Expiry returns a command that deletes the leases and keys that have expired at the given time, or nil if there are none. The
-	// command is valid only in the given term. The argument max limits the leases and the keys separately. The boolean is true if
-	// another command may be needed.
+	// Expiry returns a command that deletes expired leases and keys, or nil if there are none. The command is valid only in the given
+	// term.
+	//
+	// With max = 100, it covers up to 100 leases and 100 keys. The boolean is true if more may be left.
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
 	// TimeCommand returns a command that only writes a timestamp to the log. The command is valid only in the given term.
 	//
-	// It returns nil if nothing is waiting to expire, or if the last applied entry is no older than the given time.
+	// It returns nil if no timestamp is needed: nothing can expire, or the applied timestamps have already reached the given time.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -70,8 +71,8 @@ type Config struct {
 // MaxBatch limits the size of one expiry command: it covers at most this many leases, and at most this many keys.
 const MaxBatch = 1000
 
-// minPause is the minimum time between two commands that expire leases and keys. It does not apply after a command that has reached its
-// size limit, so that the rest of the expired leases and keys is deleted at once.
+// minPause is the minimum time between two commands that expire leases and keys. A backlog that needs several commands is deleted
+// without pauses.
 const minPause = 5 * time.Millisecond
 
 // Scheduler proposes commands that expire leases and keys. Its methods must not be
