@@ -9,10 +9,11 @@ import (
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 )
 
-// Starting is a temporary server. It responds to clients while a program opens its member, which
-// can take long if the member waits for other members. The page /livez succeeds, and the web console
-// loads if it is enabled. All other requests fail, and the error says why the member is not ready.
-// HTTP pages return status 503, and gRPC calls return the code Unavailable.
+// Starting is a temporary server that answers clients while a member starts. The start can take long if the member waits for other
+// members.
+//
+// Only /livez and the web console, if enabled, work. All other requests fail with HTTP status 503 or the gRPC code Unavailable. The
+// error says why the member is not ready.
 type Starting struct {
 	server *pages.Starting
 	log    *slog.Logger

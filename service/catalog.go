@@ -41,10 +41,12 @@ type InvalidKey struct {
 	Reason string `json:"reason"`
 }
 
-// Healthy returns the instances that clients should use, filtered to those that have all given tags.
+// Healthy returns the instances that clients should use:
+//   - Normally, these are the instances that are up.
+//   - During a [Service.MassFailure], failed instances with [Instance.Retained] are included.
+//   - If that gives no instance, those in the state [Unknown] are used.
 //
-// Clients should use the instances that are up, and those marked as Retained during a [Service.MassFailure]. If the whole service has
-// none of either, the instances in the state [Unknown] are used instead.
+// The result is then narrowed to the instances that have all given tags.
 func (s Service) Healthy(tags ...string) []Instance {
 	healthy := s.filter(func(in *Instance) bool { return in.State == Up || in.Retained })
 	if len(healthy) == 0 {

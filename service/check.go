@@ -68,10 +68,9 @@ func ParseCheck(value []byte) (Check, error) {
 	return c.complete("")
 }
 
-// The method complete validates the check and returns it with all defaults. It expands a short URL,
-// such as "tcp", with hostPort, the address of the instance. If hostPort is empty, short URLs are
-// invalid.
+// complete validates the health check and fills in its defaults. hostPort is the address of the service instance, or "" if unknown.
 func (c Check) complete(hostPort string) (Check, error) {
+	// Expand a short URL, such as "tcp" or "/health". Without an address, it is rejected below.
 	switch {
 	case hostPort == "":
 	case c.URL == "tcp", c.URL == "grpc", c.URL == "grpcs", c.URL == "http", c.URL == "https":

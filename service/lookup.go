@@ -126,8 +126,7 @@ func (s Service) clone() Service {
 	return s
 }
 
-// halved reports whether a service of five or more instances has just lost over half of its healthy ones. This is an early sign of a
-// [Service.MassFailure].
+// halved reports whether a service has just lost over half of its healthy instances. This is an early sign of a [Service.MassFailure].
 func halved(before, after Service) bool {
 	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
 }

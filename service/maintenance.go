@@ -12,11 +12,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Disable takes an instance out of DNS and of [Service.Healthy] until [Enable] is called, even if the instance is
-// deregistered and registered again in the meantime. reason is optional: one line of at most 500 bytes.
+// Disable takes an instance out of DNS and of [Service.Healthy] until [Enable] is called. Deregistering it and registering it again
+// does not enable it. The reason is optional: one line of at most 500 bytes.
 //
-// Disable returns [ErrNotRegistered] if the instance is neither registered nor disabled, and an error that wraps
-// [kv.ErrUnsupported] while a member runs an older version.
+// The errors include:
+//   - [ErrNotRegistered], if the instance is neither registered nor disabled
+//   - a wrapped [kv.ErrUnsupported], while a member runs an older version
 func Disable(ctx context.Context, s kv.KV, name, id, reason string) error {
 	ref, err := parseRef(name, id)
 	if err != nil {

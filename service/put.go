@@ -241,8 +241,8 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	// Test whether the caller may delete the health check. A transaction without conditions never executes
 	// its Failure branch, but the store checks the permissions of both branches.
 	_, err = s.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: r.CheckKey()}}})
-	// Without permission to delete the check, delete the instance, which the caller then recreates. The leader deletes any check that
-	// is older than its instance.
+	// We may not delete the health check, so delete the instance instead. Once it is registered again, the leader sees that the check
+	// is older than the instance, and deletes the check.
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		_, err = s.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: instance.Key, Target: kv.CompareMod, Number: int64(instance.ModRevision)}},
@@ -252,8 +252,8 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck tests whether a service instance is already stored with the same address, port and health check. If so, it returns
-// transaction conditions that hold while this stays true. It returns nil if they differ, or if the caller may not read them.
+// sameCheck returns transaction conditions that hold while the stored instance has the same address and health check as the given one.
+// It returns nil if they already differ, or if read permission is missing.
 func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
@@ -273,9 +273,10 @@ func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) 
 	}, nil
 }
 
-// Deregister removes a service instance. This also works for an instance that remains listed after a crash or a mass failure. It
-// returns [ErrNotRegistered] if the instance does not exist. The leader deletes the instance's health check afterwards. A disabled
-// instance stays disabled if it registers again.
+// Deregister removes a service instance, even a failed one that is still listed. It returns [ErrNotRegistered] if the instance does not
+// exist.
+//
+// The leader deletes the instance's health check afterwards. Deregister does not undo [Disable].
 func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 	ref, err := parseRef(name, id)
 	if err != nil {
@@ -310,7 +311,7 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	// Require an unchanged key, so that a delayed duplicate of this request cannot delete a later registration with the same lease.
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	// The service instance may have expired already. In that case, delete the keys that it has left behind (CrashKey and RetainedKey).
+	// The service instance may have expired already. In that case, delete the keys that still list it as failed.
 	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),

@@ -201,9 +201,7 @@ func (r *Registration) Close(ctx context.Context) error {
 
 const retryPause = 200 * time.Millisecond
 
-// keepAlive renews the lease until ctx ends. A renewal without a response does not delay the next
-// renewal. keepAlive does not revoke the lease when renewals fail, because the lease can still be
-// valid after an outage of the cluster.
+// keepAlive renews the lease until ctx ends.
 func (r *Registration) keepAlive(ctx context.Context) {
 	// The interval has jitter, so that processes that started at the same time renew at different times.
 	interval := func() time.Duration { return r.ttl/3 - rand.N(r.ttl/30) }
@@ -217,6 +215,7 @@ func (r *Registration) keepAlive(ctx context.Context) {
 			return
 		case <-timer.C:
 			timer.Reset(interval())
+			// Renew in the background, so that a request without a response does not delay the next one.
 			r.running.Go(func() {
 				select {
 				case results <- r.renew(ctx):
@@ -227,6 +226,7 @@ func (r *Registration) keepAlive(ctx context.Context) {
 			switch {
 			case ctx.Err() != nil:
 			case err != nil && !failing:
+				// Do not revoke the lease. It can still be valid after an outage of the cluster.
 				r.log.Warn("cannot renew the lease of the service instances, or check their keys; retrying", "error", err)
 			case err == nil && failing:
 				r.log.Info("renewed the lease of the service instances after earlier failures")

@@ -13,7 +13,7 @@ import (
 // registered is an instance of a [Registration].
 type registered struct {
 	Instance
-	// present is the last revision at which the key of the instance is known to have existed with the lease of this [Registration].
+	// At this revision, the instance's key was last known to exist with our lease.
 	present kv.Revision
 	// deregistered is true after another client has deregistered the instance.
 	deregistered bool
@@ -35,8 +35,8 @@ func (r *Registration) repair(ctx context.Context) error {
 			switch found := res.Ops[i].Range.KVs; {
 			case res.Revision < in.present: // the member lags
 			case len(found) == 0:
-				// A key can vanish despite a valid lease. The leader may have applied [Check.RemoveAfter], or another process with the
-				// same instance ID may have exited.
+				// The key is gone although our lease is valid. The leader may have removed it after failed health checks, or another
+				// process with the same instance ID may have removed it on exit.
 				if err := r.restore(ctx, in); err != nil {
 					return err
 				}

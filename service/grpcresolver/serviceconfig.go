@@ -26,10 +26,9 @@ func serviceConfig(cc resolver.ClientConn, policy string) string {
 	return string(text)
 }
 
-// defaultServiceConfig returns the JSON that the application has passed to grpc.WithDefaultServiceConfig, or "" if there is none. gRPC
-// has no API for reading it, so this function reads gRPC's unexported fields. It also returns "" if the gRPC version in use lacks these
-// fields.
+// defaultServiceConfig returns the JSON that the application has passed to grpc.WithDefaultServiceConfig, or "" if it finds none.
 func defaultServiceConfig(cc resolver.ClientConn) string {
+	// gRPC has no API for this, so read its unexported fields. Other gRPC versions may lack them.
 	v := reflect.ValueOf(cc)
 	for _, field := range []string{"cc", "dopts", "defaultServiceConfigRawJSON"} {
 		v = reflect.Indirect(v)

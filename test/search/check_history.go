@@ -61,8 +61,8 @@ type watchRecord struct {
 type keyWatch struct {
 	watchRecord
 	key string
-	// memberSawAll is true if one member served the whole watch without loading a snapshot. A compaction may then end the watch only if
-	// it deletes an undelivered change of the key.
+	// memberSawAll is true if one member served the whole watch without loading a snapshot. Such a watch must survive any compaction
+	// that spares its undelivered events.
 	memberSawAll bool
 }
 
@@ -75,7 +75,7 @@ type watchBatch struct {
 type expiry struct {
 	key string
 	ttl time.Duration
-	// age is the time from sending the last request that set or renewed the TTL until a read found the key missing.
+	// age is how long the key seemed to live, counted from when its last put or renewal was sent.
 	age time.Duration
 }
 

@@ -159,8 +159,8 @@ func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 	}
 }
 
-// appendQueued checks that a leader does not send the same log entries to a follower too often. The duplicates could otherwise
-// use up the bandwidth, so that the follower would never catch up. Call it only for a MsgApp that the transport has accepted.
+// appendQueued checks that a leader does not resend the same log entries too often. Call it for each MsgApp that the transport has
+// accepted.
 func (r *raftChecker) appendQueued(name string, m *raftpb.Message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -174,6 +174,7 @@ func (r *raftChecker) appendQueued(name string, m *raftpb.Message) {
 	}
 	last.copies++
 	r.appends[link] = last
+	// Duplicates can use up the bandwidth, so that the follower never catches up.
 	if last.copies > maxCopies {
 		r.report.fail("%s has sent the entries after index %d to %v more than %d times", name, last.index, link[1], maxCopies)
 	}

@@ -60,8 +60,8 @@ func (c *cluster) writeAndCutLog(p *process) error {
 
 func (p *process) logStats() kv.LogStats { return p.node.Load().Wiring().Stats.Figures().Log }
 
-// checkLeftovers returns an error if the member still has obsolete files or log entries. Pass a log index that all snapshots of the
-// member include.
+// checkLeftovers returns an error if the member still has obsolete files, or log entries up to the given index. That index must not
+// exceed the index of the member's oldest snapshot.
 func (p *process) checkLeftovers(covered kv.Index) error {
 	if first := p.logStats().First; first <= covered {
 		return fmt.Errorf("the log still has entry %d, although the snapshots contain entry %d", first, covered)

@@ -76,15 +76,14 @@ type machineState struct {
 	fillers     int // the number of faults that keep the disk full
 
 	rejoin bool // the next start has the flag --rejoin
-	// parked is true if the member has exited in a way after which systemd does not restart it. retired is true if the machine is
-	// switched off permanently.
+	// A member is "parked" if it has exited and systemd would not restart it. It is "retired" if its host is switched off for good.
 	parked, retired bool
 	destroyed       bool // by a disaster
-	// refusals counts how often the member has exited with an error since its last successful start, or since the faults last ended.
+	// refusals counts the member's exits with an error. It is reset by a successful start, and when the injected faults end.
 	refusals int
 	exit     error // with which the member has last ended by itself
 
-	// id is the member ID at the last successful start on this machine. faultyID is the value that id had when a fault last damaged the disk.
+	// These are the member's IDs at its last successful start, and at the last time that a fault damaged its disk.
 	id, faultyID kv.MemberID
 
 	// These fields excuse failures.
@@ -194,8 +193,7 @@ func (c *cluster) running() (all []*process) {
 	return all
 }
 
-// resolve converts the target of a fault to a machine. It returns the leader's machine for the constant theLeader, and nil for
-// anyMember. Any other number selects one of the machines in use, modulo their count.
+// resolve returns the simulated host that a fault targets, or nil if the target is anyMember.
 func (c *cluster) resolve(target int) *machine {
 	if target == anyMember {
 		return nil

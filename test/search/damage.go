@@ -35,9 +35,9 @@ func (a *action) damageFile(damage func(name string, used, size int64) error) {
 		s.markDamaged()
 		files, _ := walk(disk, dataDir)
 		a.rng.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
-		// Damage the Raft log's files more often than others: they are few, but they hold the acknowledged writes. Choose the newest
-		// one most often, because damage at its end is easily mistaken for an interrupted write.
+		// Prefer the files of the Raft log, because they hold the acknowledged writes.
 		segments := slices.DeleteFunc(slices.Clone(files), func(name string) bool { return path.Ext(name) != ".wal" })
+		// Damage at the end of the newest log file is easily mistaken for an interrupted write, so test that file most often.
 		newest := newestWritten(disk, segments)
 		identity := []string{path.Join(dataDir, memberfile.Name)}
 		files = slices.Concat(pick(a.rng, nil, nil, segments, newest, newest, identity), files)
@@ -88,8 +88,8 @@ func shortenFile(a *action) {
 
 func deleteFile(a *action) {
 	a.damageFile(func(name string, _, _ int64) error {
-		// Create the file LOCK, by which a member recognizes a directory that it has used before. On a real disk, locking the directory
-		// creates this file. The test's in-memory disk does not create it.
+		// A member recognizes a used data directory by its LOCK file. Locking the in-memory disk does not create that file, so create
+		// it here.
 		lockErr := vfs.ReplaceFile(a.target.disk, path.Join(dataDir, "LOCK"), nil)
 		return errors.Join(lockErr, removeDurably(a.target.disk, name))
 	})

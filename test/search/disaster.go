@@ -199,8 +199,8 @@ func (a *action) takeBackup() rebuild {
 	return nil
 }
 
-// restore restores a backup file on a random machine, like 'concord restore'. The test fails if the backup lacks the given revision, so
-// pass one that was acknowledged before the backup started.
+// restore restores a backup file on a random host, like 'concord restore'. Pass a revision that was acknowledged before the backup
+// started; the backup must contain it.
 func (a *action) restore(file []byte, written kv.Revision) (*machine, kv.Status, error) {
 	m := pick(a.rng, a.planned()...)
 	if err := wipe(m.disk); err != nil {
@@ -266,8 +266,8 @@ func restoreBackup(a *action) {
 	})
 }
 
-// restoreOldCopies makes a majority lose acknowledged writes: it resets all members except a.target to old copies of their data.
-// Concord then guarantees only that the target stops serving.
+// restoreOldCopies makes a majority lose acknowledged writes, by resetting all members but one to old copies of their data. The intact
+// member (a.target) must then stop serving. Concord promises nothing more in this case.
 func restoreOldCopies(a *action) {
 	a.later(func() {
 		restore := a.takeBackup()

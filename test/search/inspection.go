@@ -82,8 +82,7 @@ func (c *client) readJournal(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// checkRecords checks that a page of the change history omits no revision between its first and its last record, unless the
-// page reports this revision as missing (a gap).
+// checkRecords checks that every revision missing from the middle of a history page is listed in page.Gaps.
 func checkRecords(page kv.HistoryPage) error {
 	next := page.Records[0].Revision
 	for _, record := range page.Records {

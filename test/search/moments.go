@@ -78,14 +78,14 @@ func (all *triggers) take(selected func(*trigger) bool) (taken []*trigger) {
 	return taken
 }
 
-// notify runs the test actions that wait for an event on this machine. Pass number=3 if this is the third such event, or 0 to let
-// notify count the events.
+// notify runs the test actions that wait for an event on this simulated host.
 func (m *machine) notify(e event, number int) {
 	due := m.triggers.take(func(t *trigger) bool {
 		if t.event != e || cmp.Or(t.target, m) != m {
 			return false
 		}
 		t.seen++
+		// An action waits for the n-th occurrence of its event. If the caller passes the number 0, we use our own count.
 		return cmp.Or(number, t.seen) == t.n
 	})
 	for _, t := range due {

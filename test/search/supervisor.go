@@ -96,8 +96,7 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 	return p, c.net.Listen(m.addr)
 }
 
-// runProcess opens a member, runs it until it ends, and closes it. The result interrupted is true if the test has stopped or
-// crashed the member, and false if the member has ended by itself.
+// runProcess opens a member, runs it until it ends, and closes it. It returns true if the test has stopped or crashed the member.
 func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted bool, err error) {
 	m, env := p.machine, c.environment(p)
 	torn := p.followsPowerLoss && hasIncompleteWrite(m.disk)

@@ -28,8 +28,8 @@ type snapshotStore struct{ *snapshot.Store }
 
 func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
 
-// startLog wraps a member's log during startup, to keep expectedLog up to date. A starting member writes to its log if it installs a
-// received snapshot.
+// startLog wraps a member's log during startup, so that expectedLog also sees the writes made then. Installing a received snapshot
+// causes such a write.
 type startLog struct {
 	*wal.Log
 	expected *expectedLog

@@ -51,8 +51,8 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone = shape.voters, shape.leaderZone
 	}
-	// Let former leaders lead again at once. Their usual waiting time grows with each lost leadership, and could make checkShape time
-	// out.
+	// Normally, a member that has lost the leadership must wait before it leads again. Skip that wait, because it could make checkShape
+	// time out.
 	if !s.options.Lasting {
 		for i := range v.Members {
 			v.Members[i].Standing.Pause = 0

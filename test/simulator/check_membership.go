@@ -70,8 +70,7 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	}
 }
 
-// knowsLossOf reports whether m must have detected the failure of the given member. This is the case if that member has stopped
-// permanently, and m has received no message from it for a long time.
+// knowsLossOf reports whether this member has had enough time to notice that the other member has stopped for good.
 func (m *member) knowsLossOf(other *member) bool {
 	return other.retired && time.Duration(m.sim.loop.now-m.contacts.received[other.id]) > 2*m.sim.settings.election
 }

@@ -126,7 +126,7 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// Also accept a majority of the previous Raft configuration. One replica.Output can both commit this entry and change the
+		// The configuration may have changed in the same Raft step that committed this entry. So also accept a majority of the previous
 		// configuration.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)

@@ -27,12 +27,12 @@ type command struct {
 	caller      *kv.Caller // nil: the embedding program, which has all permissions
 	expiryBug   bool       // an injected bug has sent this revoke command to expire a lease; no client has
 
-	// proposedAt is the virtual time at which the command was first proposed. The fields proposed
-	// and applied count how often it was proposed and applied. modelResults contains one result of
-	// the reference model for each time that it was applied.
-	proposedAt        int64
+	// proposedAt is the virtual time at which the command was first proposed.
+	proposedAt int64
+	// These fields count how often the command was proposed and applied.
 	proposed, applied int
-	modelResults      []any
+	// modelResults holds the reference model's result for each time that the command was applied.
+	modelResults []any
 }
 
 // piece is a part of a large value.

@@ -53,8 +53,8 @@ func (s *simulation) stopForDamage() *member {
 	return m
 }
 
-// oldCopy marks a follower whose disk was replaced by an older copy. Its vote would be unsafe, so the simulator lets it receive only
-// the heartbeats of this leader.
+// oldCopy marks a follower whose disk was replaced by an older copy. It must not vote, so it receives only heartbeats from the leader
+// stored here.
 type oldCopy struct {
 	leader *member
 	term   uint64
@@ -145,9 +145,9 @@ func (d *disk) readFiles(dirs ...string) (copies []fileCopy) {
 	return copies
 }
 
-// replaceFiles damages the disk: it deletes the files in deleted and writes those in written. It syncs these changes and bypasses the
-// injected disk faults, so they cannot fail, and a crash cannot undo them.
+// replaceFiles damages the disk by deleting and overwriting the given files. The damage survives a crash.
 func (d *disk) replaceFiles(deleted []string, written []fileCopy) {
+	// Turn off the injected disk faults, so that these changes cannot fail.
 	hook := d.memory.Hook
 	d.memory.Hook = nil
 	var err error

@@ -162,7 +162,7 @@ func (d *disk) flipBit(dir string, r random) (where string, ok bool) {
 		return "", false
 	}
 	if dir == "wal" {
-		// The last log record may itself end in zeros by chance. Round up to whole sectors, so that this does not change the length.
+		// Round up to whole sectors. Trailing zeros were trimmed above, but some of them may belong to the last log record.
 		used = min(len(data), (used+vfs.SectorSize-1)/vfs.SectorSize*vfs.SectorSize)
 	}
 	off := int64(r.IntN(used))

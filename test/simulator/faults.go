@@ -15,10 +15,7 @@ type fault struct {
 	inject   func(*simulation)
 }
 
-// drawFaults randomly chooses which fault types a run injects, and how often. Each type is enabled with probability 2/3. Its faults
-// occur on average every 0.5 s to 60 s. Blackouts and disk damage are four times rarer.
-//
-// If names are given, only those types are enabled, with a mean interval of at most 5 s.
+// drawFaults randomly chooses which fault types a run injects, and how often. If names are given, it uses exactly those types.
 func drawFaults(r random, names []string) []fault {
 	kinds := []fault{
 		{name: "kill", inject: (*simulation).faultKill},
@@ -51,6 +48,7 @@ func drawFaults(r random, names []string) []fault {
 	for _, f := range kinds {
 		f.interval = r.logUniform(500*time.Millisecond, time.Minute)
 		if slices.Contains([]string{"blackout", "flip", "delete", "old-copy"}, f.name) {
+			// Make blackouts and disk damage rarer than other faults.
 			f.interval *= 4
 		}
 		on := r.chance(2.0 / 3)

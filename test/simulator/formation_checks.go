@@ -63,7 +63,7 @@ func (s *formation) checkPromise(p *formationProcess) {
 	if p.previousRecord.Phase == bootstrap.Formed && p.previousRecord.ID == p.record.ID {
 		violate("%v leaves cluster %x", p, old.Cluster)
 	}
-	// It is too late to withdraw once another server has joined the cluster. The server that proposed the cluster does not count.
+	// A server must keep its promise to join a cluster once that cluster has a member besides its founder.
 	for _, q := range s.processes {
 		if q != p && s.settings.expect > 0 && belongsTo(&q.record, old.Cluster) && q.record.ID != old.Proposer {
 			violate("%v drops its promise to cluster %x, but %v is a member", p, old.Cluster, q)
@@ -82,10 +82,10 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		// With a static peer list, a disk loss can convince a server that this cluster will never get a majority. The server is then
-		// allowed to form another cluster.
+		// With a static peer list, a server may give up on this cluster and form another one if some server has lost its disk.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
-		// Each initial member must have promised to join the new cluster, unless it has formed another one after a disk loss.
+		// Each initial member must have promised to join the new cluster. The exception is a server that has moved on to another
+		// cluster after a disk loss.
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))
 		}
@@ -95,8 +95,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// The server that proposed this earlier cluster has lost its disk. The other members may never have learned that it was
-			// formed, so they are allowed to join a new one.
+			// Skip a cluster whose founder has lost its disk. Its other members may never have learned that it was formed, so they may
+			// join a new one.
 			continue
 		}
 		for _, m := range x.Members {

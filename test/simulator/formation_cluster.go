@@ -59,9 +59,8 @@ func (c *formedCluster) hasQuorum() bool {
 	return 2*n > len(c.voters)
 }
 
-// joinID returns the member ID with which p joins the cluster. If the cluster has reserved an ID
-// for the name of p, and this ID is still unused, joinID returns it. Otherwise, it returns the ID
-// that p already has.
+// joinID returns the member ID with which a process joins the cluster. It prefers an unused ID that the cluster has reserved for the
+// process's name.
 func (c *formedCluster) joinID(p *formationProcess) uint64 {
 	if !c.sim.settings.usePlaceholders {
 		return p.record.ID

@@ -35,9 +35,8 @@ type processMemory struct {
 	writing   bool     // a record is being written
 	queue     []func() // events that wait for the end of the write
 	targets   []*queryTarget
-	// These flags describe the outcome of the bootstrap:
-	//   - finished: the bootstrap has ended.
-	//   - member: it has made the process a member, so the process need not join a cluster.
+	// The flag "finished" means that the bootstrap has ended. The flag "member" means that it has made this process a founding member
+	// of the cluster.
 	finished, member bool
 	joinError        error
 }

@@ -163,8 +163,8 @@ func (set *formationSettings) staggerStarts(seed uint64) {
 	}
 }
 
-// kindAlone configures a scenario with three servers that start one after another, without crashes or partitions. Each server is
-// allowed to form a one-member cluster. The expected result is that the first server does so, and the other two find its cluster.
+// kindAlone configures a scenario in which each of three servers may form a cluster on its own. They start one after another, so the
+// first should form it and the others should join.
 func kindAlone(set *formationSettings, seed uint64, r random) {
 	set.processes, set.expect, set.single = 3, 1, true
 	set.staggerStarts(seed)

@@ -16,8 +16,8 @@ import (
 
 // journalState contains what a simulation run needs to test the history feature, which records past changes in a journal.
 type journalState struct {
-	// encoder is a state machine with history enabled. The simulator uses it only to encode the author of each command. It is nil if
-	// history is disabled.
+	// This state machine serves only to add the client's identity to encoded commands, for the change history. It is nil if the history
+	// is disabled.
 	encoder *machine.Machine
 	random  random
 }
@@ -88,8 +88,7 @@ func (p *process) withJournalSync(write func(io.Writer) error) func(io.Writer) e
 	}
 }
 
-// checkJournals checks that all members have the same history records, after they have copied missing ones from each other. Before the
-// copying, a member may lack records only if it has received a snapshot or had disk errors.
+// checkJournals lets the members copy missing history records from each other, and then checks that all have the same records.
 func (s *simulation) checkJournals() {
 	var members []*member
 	var peers []journal.Peer
@@ -100,6 +99,7 @@ func (s *simulation) checkJournals() {
 		}
 		members, peers = append(members, m), append(peers, m.process.journal)
 		_, gaps := m.records()
+		// Only a received snapshot or a disk error excuses missing records.
 		if len(gaps) > 0 && !m.mayLackRecords {
 			violate("%s has gaps in its journal: %v", m, gaps)
 		}

@@ -8,12 +8,13 @@ import (
 )
 
 // failMinority injects permanent failures into a random minority of the voters. It returns a majority of unharmed voters, and the
-// failed voters that cannot work under any leader.
+// voters that are now unusable.
 func (s *simulation) failMinority() (majority, broken []*member) {
 	voters := s.voters()
 	outside := (len(voters) - 1) / 2
 	for _, m := range voters[:1+s.faultRand.IntN(outside)] {
 		m.failed = true
+		// A failed voter counts as broken only if no change of leader would let it work again.
 		if s.failForGood(m, voters) {
 			broken = append(broken, m)
 		}

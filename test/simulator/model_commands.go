@@ -139,7 +139,7 @@ func (s *simulation) checkMinimumLifetime(what string, since int64, ttl time.Dur
 	}
 }
 
-// checkClusterTime reports a violation if the cluster time runs faster than the fastest clock of a member.
+// checkClusterTime reports a violation if the timestamps in the Raft log advance faster than any member's clock can.
 func (s *simulation) checkClusterTime(now int64) {
 	most := int64(float64(s.loop.now)*(1+s.settings.clockSkew)/1e6) + 10
 	if now > most {

@@ -56,10 +56,9 @@ type network struct {
 	links    [maxMembers][maxMembers][channelCount]link
 	cuts     [maxMembers][maxMembers]cutMode
 
-	// The function deliver is called for each message that arrives. The function disconnected is
-	// called when a member loses a connection. Its arguments are the numbers of this member and of
-	// the member at the other end.
-	deliver      func(r route, payload []byte)
+	// This callback receives each message that arrives.
+	deliver func(r route, payload []byte)
+	// This callback tells a member (first argument) that it has lost its connection to a peer.
 	disconnected func(at, peer int)
 
 	// faultsUntil is the time at which the network stops dropping, duplicating and delaying messages.
@@ -103,7 +102,7 @@ func (n *network) transmit(r route, payload []byte) {
 	}
 	delay := n.settings.minLatency + n.random.exponential(n.settings.latency)
 	if n.hasFaults() && n.random.chance(n.settings.slowRate) {
-		// End the extra delay when the faults end, because all later messages of the channel wait for this one.
+		// Delay this message, but not beyond the end of the fault phase. It holds up all later messages on its channel.
 		delay = max(delay, min(100*delay, time.Duration(n.faultsUntil-n.loop.now)))
 	}
 	if n.settings.bandwidth > 0 {

@@ -38,8 +38,8 @@ func (m *member) propose(cmd *command, answer callback) {
 	cmd.proposed++
 	done := func(res any, err error) {
 		if isNotExecuted(err) {
-			// The member claims that this attempt had no effect. The command may thus be applied at most once for each of the other
-			// attempts.
+			// The member claims that this attempt had no effect, so do not count it. A command must not be applied more often than it
+			// was proposed.
 			cmd.proposed--
 			if cmd.applied > cmd.proposed {
 				violate("%s reported that a command was not executed (%v), but it was applied: %s", m, err, describeCommand(cmd))
@@ -74,7 +74,7 @@ func (p *process) proposeLocal(term uint64, cmd *command) {
 	p.scheduleOutput()
 }
 
-// leadership returns the term and the time with which the leader expires leases and keys. ok is false if this member must not expire
+// leadership returns the leader's current term and time, for expiring leases and keys. It returns false if this member must not expire
 // anything now.
 func (p *process) leadership() (term kv.Term, now kv.Time, ok bool) {
 	s := &p.member.state

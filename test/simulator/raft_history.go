@@ -18,9 +18,8 @@ func violate(format string, args ...any) { panic(violation{fmt.Sprintf(format, a
 
 type entryID struct{ index, term uint64 }
 
-// entryContent contains the hash of a log entry and the term of the previous entry. It is
-// sufficient to check Raft's log matching property. If all entries with the same index and term
-// have the same entryContent, it follows by induction that the entries before them are equal, too.
+// entryContent is what must be equal for all log entries with the same index and term. It includes the previous entry's term, so Raft's
+// log matching property follows by induction.
 type entryContent struct{ hash, previousTerm uint64 }
 
 type voteID struct{ member, term uint64 }
@@ -92,7 +91,7 @@ func (h *raftHistory) lastCommitted() uint64 { return uint64(len(h.committed) - 
 // committedBefore returns the highest index that was committed before the given term. The leader of that term must have this entry.
 func (h *raftHistory) committedBefore(term uint64) (last uint64) {
 	for t, index := range h.commits {
-		// Ignore later terms: delayed votes can still elect a leader after a later term has committed entries.
+		// Count only earlier terms. With delayed votes, a member can win term 5 after term 6 has already committed entries.
 		if t < term {
 			last = max(last, index)
 		}

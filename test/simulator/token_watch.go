@@ -2,8 +2,7 @@ package simulator
 
 import "github.com/concord-kv/concord/kv"
 
-// tokenWatch is a watch that must end when its access token loses the read permission. It reacts
-// only to permission changes, not to key changes.
+// tokenWatch checks that a watch ends when its access token loses the read permission. It ignores key changes.
 type tokenWatch struct {
 	caller     *kv.Caller
 	request    kv.WatchRequest

@@ -215,8 +215,8 @@ func incompatible(released, current map[string]*types.Package) (changes []string
 	return changes
 }
 
-// restoreNames gives renamed or moved types their old names back until undo is called, if the old name remains as an alias. Without
-// this, apidiff would report every use of such a type as an API change.
+// restoreNames gives renamed or moved types their old names back, until undo() is called. This keeps apidiff from reporting every use
+// of these types as an API change.
 func restoreNames(old, current *types.Package) (undo func()) {
 	originals := map[*types.TypeName]types.TypeName{}
 	for _, name := range old.Scope().Names() {
@@ -224,6 +224,7 @@ func restoreNames(old, current *types.Package) (undo func()) {
 		if !ok || before.IsAlias() {
 			continue
 		}
+		// A rename is compatible only if the old name remains as an alias.
 		alias, ok := current.Scope().Lookup(name).(*types.TypeName)
 		if !ok || !alias.IsAlias() {
 			continue

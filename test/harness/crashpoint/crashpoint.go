@@ -76,11 +76,10 @@ var randomID = regexp.MustCompile(`-[0-9a-f]{16}`)
 
 var all = flag.Bool("crashpoints.all", false, "inject every fault at every call also in the tests that need much time")
 
-// Each first runs test without a fault, and records the file system calls that are made inside [Disk.Interrupt]. It fails if
-// there are fewer than minCalls. It then runs test again for each combination of a recorded call and a fault. Each run has a
-// new disk and uses virtual time. The first failure ends the test.
+// Each runs a test once for every fault at every file system call inside [Disk.Interrupt]. Every run has a new disk and uses virtual
+// time.
 //
-// The operation must make the same calls in each run: Each fails if it cannot inject a fault.
+// The calls are first recorded without faults. There must be at least minCalls, and they must be the same in every run.
 func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	if missed := each(t, minCalls, test, true); missed > 0 {
@@ -90,7 +89,7 @@ func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 
 // EachOnce is a cheaper [Each] for slow tests. It tries only one kind of fault per file system call, unless -crashpoints.all is set.
 //
-// It also suits tests whose calls vary between runs: up to a quarter of the planned faults may remain uninjected.
+// The calls may vary between runs, as long as three quarters of the planned faults are injected.
 func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	each(t, minCalls, test, *all)

@@ -16,9 +16,11 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 )
 
-// Issuer is a fake OpenID Connect issuer on the loopback interface. Its token endpoint is an echo: the returned ID token equals the
-// authorization code in the request. The path /github responds like the token endpoint of GitHub Actions. /auth logs in the user alice
-// without asking for credentials. /sign signs the claims in the request.
+// Issuer is a fake OpenID Connect issuer on the loopback interface.
+//   - The token endpoint returns the request's authorization code as the ID token.
+//   - /github responds like the token endpoint of GitHub Actions.
+//   - /auth logs in the user alice without asking for credentials.
+//   - /sign signs the claims in the request.
 type Issuer struct {
 	*httptest.Server
 	// Down makes all requests fail.

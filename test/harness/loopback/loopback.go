@@ -22,13 +22,12 @@ const (
 // maxAttempts limits the number of ports that Reserve tries.
 const maxAttempts = 1000
 
-// Reserve returns a free TCP address on 127.0.0.1. Until the caller calls the returned function, no
-// other call of Reserve on this machine returns this address. Reserve marks the port as reserved by
-// opening a UDP socket with the same port number. The reservation therefore also ends when the
-// process exits. Reserve is safe for concurrent use.
+// Reserve returns a free TCP address on 127.0.0.1. No other call of Reserve, in any process, returns this address until release() is
+// called or this process exits. It is safe for concurrent use.
 func Reserve() (addr string, release func(), err error) {
 	for range maxAttempts {
 		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(lastPort-firstPort)))
+		// An open UDP socket with the same port number marks the TCP port as reserved.
 		claim, err := net.ListenPacket("udp", addr)
 		if err != nil {
 			continue
