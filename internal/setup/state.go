@@ -90,9 +90,9 @@ type Keys struct {
 	AuthorityKey string `json:"authority_key"`
 }
 
-// NewKeys creates a cluster secret and a certificate authority (CA). The first keys of a cluster have version 1. Higher versions are
-// appended to the CA name. The names must differ, because OpenSSL looks up a CA by name.
+// NewKeys creates a cluster secret and a certificate authority (CA). Pass version 1 for a cluster's first keys.
 func NewKeys(cluster string, version int) (Keys, error) {
+	// Each version needs a different CA name, because OpenSSL looks up a CA by name.
 	authority, err := certs.NewKeys(strings.TrimSuffix(fmt.Sprint(cluster, " authority ", version), " 1"), certs.AuthorityLifetime)
 	return Keys{Secrets: secret.New(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
 }

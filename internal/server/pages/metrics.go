@@ -85,7 +85,8 @@ type countedStream struct {
 
 // SendMsg sends one response or a batch of responses, and counts them for the metrics.
 func (s countedStream) SendMsg(m any) error {
-	// A batch skips the SendMsg methods of the wrapped streams. That is safe, because none of them inspects responses.
+	// A batch of responses bypasses SendMsg in the inner stream wrappers. That is safe, because none of these wrappers inspects
+	// responses.
 	responses, err := grpcwire.Send(s.ServerStream, m)
 	if err == nil {
 		s.call.Sent(responses)

@@ -39,7 +39,8 @@ func headerCredentials(r *http.Request) gate.Credentials {
 // restClientTLS returns r.TLS, or nil if r could be a cross-site request forgery. Browsers attach the user's client certificate even to
 // forged requests.
 func restClientTLS(r *http.Request) *tls.ConnectionState {
-	// Another site cannot forge a JSON request. It would first have to pass a CORS preflight, which carries no certificate.
+	// Another website cannot forge a JSON request. The browser would first send a CORS preflight request, and would not attach the
+	// client certificate to it.
 	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !IsFromOtherSite(r) {
 		return r.TLS
 	}
@@ -50,7 +51,7 @@ func httpOrigin(r *http.Request) gate.Origin {
 	return gate.Origin{Addr: gate.TextAddr(r.RemoteAddr), Conn: gate.ConnOfRequest(r.Context()), Interface: gate.HTTP}
 }
 
-// withAuthor returns the context of r, extended by the author that the history shows for the changes that r makes.
+// withAuthor returns the request's context with details about its sender. The change history records these details with each write.
 func withAuthor(r *http.Request) context.Context {
 	author := httpOrigin(r).Author(wire.StatedAuthor(r.Header.Values))
 	if len(r.Header[wire.CookieHeader]) > 0 {

@@ -22,8 +22,9 @@ type Expiry struct {
 	*x509.Certificate
 	// Place tells the operator where to find the certificate, for example as a file path.
 	Place string
-	// The field Own is true for the CA with which this member issues its own certificate. The field Spare is true for a CA that the
-	// member still trusts, but that may no longer be in use.
+	// These flags describe a CA certificate:
+	//   - Own means that this member signs its own certificate with this CA.
+	//   - Spare means that the CA is still trusted, but may no longer be in use.
 	Own, Spare bool
 }
 

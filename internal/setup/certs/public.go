@@ -8,9 +8,8 @@ import (
 	"weak"
 )
 
-// WithPublic returns a copy of cfg that has a second server certificate, from the files cert and key. cfg must be a result of
-// [Source.Server]. A client receives the second certificate if it requests one of the host names in that certificate. Other clients, and
-// all that request [MemberName], receive the certificate of cfg. The files are loaded again when they change.
+// WithPublic returns a copy of cfg with a second server certificate, for clients that request one of its host names. The certificate's
+// files are reloaded when they change. cfg must come from [Source.Server].
 func WithPublic(cfg *tls.Config, cert, key string, log *slog.Logger) (*tls.Config, error) {
 	public, err := Open(Files{Cert: cert, Key: key}, log)
 	if err != nil {
@@ -24,6 +23,7 @@ func WithPublic(cfg *tls.Config, cert, key string, log *slog.Logger) (*tls.Confi
 	cfg = cfg.Clone()
 	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		handshake, err := own(hello)
+		// A client that requests [MemberName] always gets the member's own certificate.
 		if err != nil || hello.ServerName == "" || strings.EqualFold(hello.ServerName, MemberName) {
 			return handshake, err
 		}

@@ -33,10 +33,10 @@ type format struct {
 	again string
 }
 
-// The prefixes of join tokens and login codes. Both must start with kv.TokenPrefix, which makes members reject them as malformed access
-// tokens.
+// These are the prefixes of join tokens and login codes.
 //
-// Without that, a client could authenticate with a join token, because it is stored among the access tokens; see [Token.Entries].
+// A join token is stored among the access tokens, but must never work as one. So keep kv.TokenPrefix at the start of both: it makes
+// members reject them as malformed access tokens.
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"

@@ -39,8 +39,9 @@ type Replacement struct {
 	Replaces []string `json:"replaces"`
 }
 
-// ReadReplacement reads the new CAs and root token that a key rotation has saved. Pass the member's settings directory and the CAs that
-// the client trusts. ok reports whether the rotation affects any of these CAs.
+// ReadReplacement reads the new CAs and root token that a key rotation has saved in a member's settings directory.
+//
+// Pass the CAs that the client trusts now. ok is true only if the rotation applies to at least one of them.
 func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {

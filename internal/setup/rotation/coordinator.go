@@ -212,8 +212,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// The member that sends the keys has just responded, so blame the receivers. The operator can then exclude them from the
-			// key rotation.
+			// Name the receivers of the keys in the error, so that the operator can exclude them from the rotation. The sender is
+			// unlikely to be at fault, because it has just responded.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))

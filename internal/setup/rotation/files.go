@@ -114,9 +114,8 @@ func (f *Files) save(s state) error {
 // derive regenerates files from s, the content of state.json. It writes the member's secret and CA files, and the [profile.Replacement]
 // that updates the connection profiles on this machine.
 func (f *Files) derive(s *state) error {
-	// Sync state.json first, because an interrupted change may have left it only in the page cache. A power failure could otherwise
-	// undo a rotation phase that this member has already reported. The member would return to its old secret, which the others may
-	// reject by then.
+	// An interrupted change may have left state.json unsynced, so sync it before using it. A power failure could otherwise return this
+	// member to an old secret that the others already reject.
 	if err := f.disk.SyncDir(f.rotated); err != nil {
 		return err
 	}

@@ -57,12 +57,12 @@ func recipients(members []participant) string {
 // decision is the next step of a rotation.
 type decision struct {
 	step kv.KeyRotationStep
-	// version identifies the newest key rotation that any member knows. The step continues that rotation, or starts a new one if
-	// decision.create is true.
+	// version identifies the newest key rotation that any member knows.
 	version version
-	create  bool
-	now     bool // the rotation that the step creates or continues has no transition period
-	// targets are the members that must advance to another phase of the key rotation. The field "to" is that phase.
+	// This flag makes the step start a new key rotation instead of continuing the current one.
+	create bool
+	now    bool // the rotation that the step creates or continues has no transition period
+	// These fields say which members must advance in the key rotation, and to which phase.
 	targets []participant
 	to      phase
 	revoke  []kv.AccessToken
@@ -83,8 +83,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	}
 	// Check whether an emergency rotation (--now) is in progress.
 	d.now = d.version.Now && lowest < checked
-	// If the member list has changed since the new keys were sent, a former member may know them. An emergency rotation must not use
-	// such keys.
+	// If the member list has changed since the new keys were sent, a removed member may know them. An emergency rotation must then
+	// start over with fresh keys.
 	exposed := d.now && d.version.Recipients != recipients(members)
 	switch none := d.version == (version{}); {
 	case r.Start && (none || lowest == checked || exposed || r.Now && !d.now):
@@ -100,8 +100,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old join tokens before retiring the old CA. An emergency key rotation blocks joins only until the CA is retired, so a
-	// stolen join token would then work again.
+	// Revoke the old join tokens before retiring the old CA. Retiring it ends an emergency rotation's ban on joins, so a stolen token
+	// must be invalid by then.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {
@@ -137,8 +137,8 @@ func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
 	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool { return machine == "" || t.MachineName() != machine })
 }
 
-// strangers returns the members that may have been removed and have then rejoined with the cluster secret. It recognizes them by their
-// missing root tokens, which a removal revokes.
+// strangers returns the members that have no root token. Removing a member revokes that token, so these may be removed members that
+// have rejoined with the cluster secret.
 func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
 	seen := map[string]int{}
 	for _, p := range members {

@@ -205,8 +205,8 @@ func (t *Tables) RevokeAccessToken(id kv.TokenID) (*Tables, error) {
 	return t.withoutAccessTokens(func(other *accessToken) bool { return other == a }), nil
 }
 
-// hasPermanentRoot reports whether a permanent credential has the role root. That credential can be the user "root", or an access token
-// that never expires and is not suspended. The token passed as the argument does not count; pass nil to count all.
+// hasPermanentRoot reports whether root access would remain without the given token, which may be nil. Tokens that expire or are
+// suspended do not count.
 func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
 	if u := t.findUser([]byte(kv.RootName)); u != nil && u.grants.root {
 		return true

@@ -244,12 +244,11 @@ func validRange(p *kv.Permission) bool {
 	return p.Access <= kv.ReadWriteAccess && len(p.Key) > 0 && containsKey
 }
 
-// grant adds the permission p to a list that is sorted by key, or updates the permission with the
-// same range. Like RoleGrantPermission in etcd (server/auth/store.go), it compares p only with the
-// first permission that starts at the same key. The list can therefore contain the same range
-// twice. In that case, both permissions apply.
+// grant adds a permission to a list that is sorted by key, or updates the permission with the same range.
 func grant(list []kv.Permission, p kv.Permission) []kv.Permission {
 	at, _ := slices.BinarySearchFunc(list, p.Key, func(q kv.Permission, key []byte) int { return bytes.Compare(q.Key, key) })
+	// Check only the first permission with this start key, like etcd's RoleGrantPermission (server/auth/store.go). The same range can
+	// thus be listed twice, and both entries then apply.
 	if at < len(list) && sameRange(&list[at], &p) {
 		list[at].Access = p.Access
 		return list

@@ -88,8 +88,8 @@ const maxExpired = 1000
 // ExpiredTokens returns the most recently expired tokens, oldest first. The caller must not modify the result.
 func (t *Tables) ExpiredTokens() []ExpiredToken { return t.expired }
 
-// Expiring maps the name of each token that expires soon to its remaining lifetime in milliseconds; see [kv.AuthStats.ExpiringTokens].
-// The arguments are the current cluster time (now) and the current wall-clock time (wall).
+// Expiring returns the remaining milliseconds of each token that expires soon, by token name. Pass the current time on the cluster's
+// internal clock and on the wall clock.
 func (t *Tables) Expiring(now kv.Time, wall int64) map[string]int64 {
 	all := map[string]int64{}
 	const maxNotice = 14 * 24 * 3600 * 1000

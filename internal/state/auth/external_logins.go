@@ -101,8 +101,8 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 	case l.Renews && !t.canRenew(old, l.Name, wall):
 		return kv.ErrInvalidAuthToken
 	case old == nil && logins.Len() >= MaxLoginTokens:
-		// The login table is full, so evict the login that expires first. Do not leave the eviction to logins.Put, which scans all user
-		// names. That scan can be slow, because each Kubernetes pod logs in under its own name.
+		// The login table is full, so evict the login that expires first. logins.Put could also evict one, but it scans all user names,
+		// and there can be one per Kubernetes pod.
 		first, _ := logins.byDeadline.Min()
 		logins.Delete(first.ID)
 	}

@@ -18,18 +18,17 @@ type cutoff struct {
 }
 
 const (
-	// maxCutoffs limits the number of stored cutoffs. A cutoff rejects the JWTs that were issued to an identity before its logout.
-	// Above the limit, the oldest cutoff is dropped. The limit is so high that the affected JWTs have long expired by then.
+	// maxCutoffs is how many logouts are remembered in order to reject the JWTs issued before them. By the time a logout is forgotten,
+	// its JWTs have long expired.
 	maxCutoffs = 1000
 	// issuerClockLead is how far the clock of a JWT issuer may be ahead of the cluster's clock, in milliseconds.
 	issuerClockLead = 60_000
 )
 
-// Offboarded reports whether a JWT must be refused because its user was logged out after it was issued; see [Tables.LogOut]. name is
-// the user, and issuedAt is the JWT's issue time. A JWT dated shortly after the logout is also refused, because the issuer's clock may
-// be ahead; see issuerClockLead.
+// Offboarded reports whether a JWT must be refused because it was issued before its user was logged out; see [Tables.LogOut].
 func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	identity := trust.Identity(name)
+	// c.time is slightly later than the logout, because the issuer's clock may be ahead; see issuerClockLead.
 	return slices.ContainsFunc(t.cutoffs, func(c cutoff) bool { return issuedAt <= c.time && c.identity == identity })
 }
 

@@ -173,10 +173,10 @@ func (t *Tables) setIssuer(old, next *issuer) error {
 	case old.SameAs(next.Issuer):
 		next.lineage = old.lineage
 	default:
-		// The settings of the JWT issuer have changed, so end all logins that were accepted under the old settings. A login is tied to
-		// the serial numbers of the rules that it matched, so give the issuer's rules new numbers.
+		// The JWT issuer's settings have changed, so end all logins that were accepted under the old settings.
 		t.editRules(func(r *rule) bool {
 			if r.Issuer == old.Name {
+				// Logins refer to their rules by serial number, so a new number invalidates them.
 				r.Serial = t.nextNumber()
 			}
 			return true
@@ -206,7 +206,7 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		next.Serial = t.nextNumber()
 	}
 	if sameCallers {
-		// The login rule keeps its recorded creators. The caller becomes one of them only by adding a role to the rule.
+		// The login rule keeps its list of creators. Add the caller to that list only if this change grants an additional role.
 		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
 		if !addsRole {
 			next.lineage = nil

@@ -24,14 +24,15 @@ const (
 	// unknownCaller stands for an unknown creator in a [lineage]. A lineage lists who created a credential, who created that creator,
 	// and so on.
 	unknownCaller = "?"
-	// maxLineage limits the length of a credential's chain of creators: its creator, the creator's creator, and so on. The chain grows
-	// each time that a token creates its own successor. In a longer chain, the middle names are replaced by "?".
+	// maxLineage limits how many ancestors are recorded for a credential: its creator, the creator's creator, and so on. Tokens that
+	// keep creating their own successors would otherwise grow this list forever.
 	maxLineage = 32
 )
 
 // with returns l with the given names appended. If l already contains one of these names, the earlier occurrence is removed.
 func (l lineage) with(names ...string) lineage {
 	l = slices.Concat(slices.DeleteFunc(slices.Clone(l), func(name string) bool { return slices.Contains(names, name) }), names)
+	// Shorten a list that is too long by replacing its middle names with "?".
 	if len(l) > maxLineage {
 		return slices.Concat(l[:maxLineage/2], lineage{unknownCaller}, l[len(l)-maxLineage/2+1:])
 	}
@@ -123,8 +124,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	if a.lineage != nil {
 		return
 	}
-	// A new machine's root token inherits its creators from the join token, which is already deleted. The temporary token that reserves
-	// the machine's name still has a copy of them.
+	// A joining host's root token counts as created by whoever issued the join token. The join token is already deleted, so get its
+	// creators from the temporary token that reserves the host's name.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage

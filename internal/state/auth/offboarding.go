@@ -52,25 +52,24 @@ type Offboarding struct {
 	Logins *LoginTokens
 	// Identities lists the JWT identities of the person or machine that loses access (Offboarding.Who); see [Tables.Identities].
 	Identities []string
-	// Changed, if not nil, limits the revocation to the named credentials and JWT issuers. They are the ones that were created or
-	// modified since a time that the operator has chosen.
+	// Changed lists the credentials and JWT issuers that were created or modified since a time chosen by the operator. If it is not
+	// nil, all others are spared.
 	//
-	// This limit does not protect machine tokens, join tokens, or the person's own credentials.
+	// Host root tokens, join tokens and the credentials of [Offboarding.Who] itself are never spared in this way.
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
 
-	// The credentials in these sets stay valid, and so do the credentials that were created with them:
-	//   - "old" holds those that have not changed recently; see [Offboarding.Changed].
-	//   - "kept" holds those that the operator has exempted; see [Offboarding.Keep].
+	// These sets hold credentials that stay valid, along with all credentials created through them. The first has those that are not in
+	// [Offboarding.Changed], and the second those in [Offboarding.Keep].
 	old, kept map[string]bool
 	// redirected contains the recently changed JWT issuers and their login rules. An attacker may have changed these issuers to log in
 	// with forged JWTs.
 	redirected map[string]bool
 }
 
-// lineageEntries returns the full names that a short name or a token ID can stand for. For example, "alice" gives "user:alice",
-// "token:alice" and "machine:alice". The creators of a credential are recorded in this form.
+// lineageEntries returns the full credential names that a short name or a token ID can stand for. For example, "alice" gives
+// "user:alice", "token:alice" and "machine:alice".
 func (t *Tables) lineageEntries(name string) []string {
 	prefix := name[:strings.Index(name, ":")+1] // empty if name has no colon
 	if slices.Contains([]string{userPrefix, machinePrefix, issuerPrefix, rulePrefix}, prefix) {
@@ -151,7 +150,7 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// Age does not make a machine's root token or a join token safe. Machines store their tokens in plain text, so even an old one
+		// Never exempt a host's root token or a join token for being old. Hosts store their tokens in plain text, so even an old one
 		// may have been stolen recently.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
@@ -202,10 +201,11 @@ func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides what happens to one credential when a person loses access. The returned Action is empty if the credential is unrelated
-// to that person.
+// step decides what happens to one credential when a person loses access. For a credential unrelated to that person, the returned
+// Action is empty.
 //
-// Pass the person's names, and the credential's chain of creators followed by the credential itself.
+// The first argument lists the person's names. The second lists the credential's chain of creators, and ends with the credential
+// itself.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -222,8 +222,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine):
-				// The credential belongs to a current cluster member, so keep it. The person who loses access has only invited that
-				// member.
+				// Keep a credential that was created through a current member's token. Its only link to the person who loses access is
+				// that this person has invited the member.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:
@@ -250,7 +250,7 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	return s
 }
 
-// keep edits a revocation plan (steps), so that the named credentials stay valid. It reports whether the plan mentions any of them.
+// keep exempts the named credentials from a plan to revoke access. It reports whether the plan contains any of them.
 func keep(steps []Step, names []string, reason string) (found bool) {
 	for i := range steps {
 		if s := &steps[i]; slices.Contains(names, s.Credential) {

@@ -47,8 +47,8 @@ func (t *Tables) DecodeProvenances(data []byte) error {
 	return r.err
 }
 
-// Origin returns the name of the machine from which the caller's access token descends, or "". For example, the token of machine n1
-// creates token A, and A creates B. All three have the origin "n1"; see [kv.AccessToken.Origin].
+// Origin traces the caller's access token back to a member's host, and returns that host's name, or "". For example, if the token of
+// host n1 creates token A, and A creates B, all three have the origin "n1".
 func (s *Subject) Origin() string {
 	if s.accessToken == nil {
 		return ""

@@ -17,9 +17,10 @@ type Ending struct {
 	// Later is a version of the users, roles and tokens that is newer than the backup, or nil. If it is set, [Tables.End] removes all
 	// access that this newer version no longer grants.
 	Later *Tables
-	// The field Time is the cluster time of the backup. The field Now is the wall-clock time of the restore, in milliseconds.
+	// Time is what the cluster's internal clock showed when the backup was made.
 	Time kv.Time
-	Now  int64
+	// Now is the wall-clock time of the restore, in milliseconds.
+	Now int64
 	// If Machines is true, [Tables.End] removes all join tokens, and the root tokens of the cluster's machines.
 	Machines bool
 	// Except contains tokens that [Tables.End] keeps even if Machines is true. It can be nil.
@@ -42,9 +43,10 @@ func (e *Ended) add(root bool, format string, args ...any) {
 	}
 }
 
-// End keeps a restore from reviving credentials and permissions that have expired or were revoked. The receiver is the auth state from
-// the backup, and e describes what has happened since. End returns the corrected state and a list of the changes. It never grants
-// anything, and can remove even the last root credential.
+// End removes the access that has expired or was revoked since the backup t was made. It returns the corrected tables and a list of the
+// changes.
+//
+// It never grants anything, and can remove even the last root credential.
 func (t *Tables) End(e Ending) (*Tables, Ended) {
 	var ended Ended
 	next := *t
@@ -107,8 +109,7 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 	return change, true
 }
 
-// limitUsers keeps a restore from bringing back revoked access. It compares the restored users in t with a newer state of the cluster.
-// It removes the users and role assignments that were deleted since, and disables the passwords that were changed.
+// limitUsers takes away the access that the users in a restored backup have lost since the backup. Pass the newer auth tables.
 func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	var users []*user
 	cache := grantsCache{}
@@ -136,8 +137,8 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	t.users = users
 }
 
-// limitTrust restricts the JWT issuers and login rules in t to what the newer tables "later" still allow. For example, it removes a
-// rule that has since been deleted.
+// limitTrust removes from a restored backup the JWT login access that has since been revoked, for example by deleting a login rule.
+// Pass the newer auth tables.
 func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	t.cutoffs = later.cutoffs
 	for _, i := range t.issuers {
@@ -186,8 +187,8 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks describes the access that the newer tables grant but t does not, with one line per credential or role. Pass the current time in
-// Unix milliseconds.
+// Lacks lists the credentials and permissions that exist in the given newer tables, but not in t. Pass the current time in Unix
+// milliseconds.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
@@ -238,13 +239,14 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns a copy of t with the roles, credentials and JWT issuers that only a former cluster had. It also returns their
-// names.
+// WithUnseen imports roles, credentials and JWT issuers from a former cluster into a copy of t, and lists what it has added. It skips
+// anything that t or the variadic tables contain.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
 	seen = append(slices.Clone(seen), t)
-	// Add only what none of the other tables contains. Anything else either exists already, or may have been deleted on purpose.
+	// Copy an item only if the former cluster alone has it. If another version of the tables has it too, it either still exists or may
+	// have been deleted on purpose.
 	unseen := func(has func(*Tables) bool) bool { return !slices.ContainsFunc(seen, has) }
 	note := func(kind, name string) { added = append(added, fmt.Sprintf("%s %q", kind, name)) }
 	existing := func(roles []string) []string {
@@ -316,8 +318,8 @@ func (t *Tables) SharesCredential(other *Tables) bool {
 	return slices.ContainsFunc(t.accessTokens.list, hasToken) || slices.ContainsFunc(t.users, hasPassword)
 }
 
-// Shifted returns a copy of t with offset added to the creation and expiry time of each access token. Use it to move tokens to a state
-// machine whose cluster time differs by offset. The tokens then keep their age and remaining lifetime.
+// Shifted returns a copy of t with the offset added to each access token's creation and expiry time. This lets tokens keep their
+// remaining lifetime when they move to a cluster with a different clock.
 func (t *Tables) Shifted(offset kv.Time) *Tables {
 	return t.editAccessTokens(func(a *accessToken) bool {
 		a.created = max(a.created+offset, 1)

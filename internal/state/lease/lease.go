@@ -35,11 +35,12 @@ func (l Lease) Duration() time.Duration { return time.Duration(l.TTL) * time.Mil
 // Remaining returns the time from now until the deadline, or 0 after the deadline.
 func (l Lease) Remaining(now kv.Time) time.Duration { return max(0, l.Deadline.Sub(now)) }
 
-// record is a lease as stored in [Table]. To keep renewals cheap, they do not update the index that sorts leases by deadline. The lease
-// stays in that index at its old deadline, indexedDeadline, until [Table.Expired] moves it.
+// record is a lease as stored in [Table].
 type record struct {
-	ttl             int64
-	deadline        kv.Time
+	ttl      int64
+	deadline kv.Time
+	// indexedDeadline is the deadline under which the sorted index lists this lease. To stay cheap, renewals do not update the index;
+	// [Table.Expired] does that later.
 	indexedDeadline kv.Time
 	generation      uint64
 	creator         string

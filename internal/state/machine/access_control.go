@@ -83,9 +83,8 @@ func (m *Machine) callerName() string {
 	return auth.CallerName(string(m.recorder.user), !isAccessToken && !m.access.caller.IsExternal())
 }
 
-// authorizeCommand decodes the caller of the current command and stores its permissions
-// in m.access. It returns an error if the caller may not run any command of kind k.
-// Transactions are authorized later, because this depends on their keys.
+// authorizeCommand checks that the sender of the current command may run this kind of command. It saves the sender's permissions in
+// m.access.
 func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	caller := &m.access.caller
 	c := d.caller(flags)
@@ -105,6 +104,7 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 		return kv.ErrTokenSuspended
 	}
 	switch k {
+	// These commands are authorized later, once their keys are known.
 	case kindPut, kindTxn, kindUploadTxn:
 		return nil
 	case kindUploadPiece, kindGrant, kindKeepAlive, kindRevoke:

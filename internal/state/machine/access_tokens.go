@@ -67,8 +67,8 @@ func EncodeEnsureRootToken(dst []byte, id kv.TokenID) []byte {
 	return appendAccessToken(dst, accessTokenEnsureRoot, id)
 }
 
-// tokenOfCommand decodes a token ID from d, and returns an access token with this ID. The token's creation time is the time of the
-// current command. From feature level 3 on, the caller of the command is recorded as the token's creator.
+// tokenOfCommand starts building the access token that the current command describes. It decodes the token's ID, and fills in the
+// details of its creation.
 func (m *Machine) tokenOfCommand(d *decoder) kv.AccessToken {
 	n := kv.AccessToken{Created: m.applied.time}
 	copy(n.ID[:], d.take(uint64(len(n.ID))))

@@ -141,12 +141,11 @@ type putResult struct {
 // caller retains one result, the whole array of 2 KiB remains in memory.
 const resultsPerAllocation = 16
 
-// newPutResult returns a new result for a put. To save allocations, several results share one
-// array. A result that contains the previous value of the key is allocated separately. Otherwise,
-// the shared array could keep a large value in memory.
+// newPutResult returns a new result for a put. To save allocations, several results share one array.
 func (m *Machine) newPutResult(prev []kv.KeyValue) *putResult {
 	var r *putResult
 	if prev != nil {
+		// Allocate this result separately. In the shared array, it could keep a large previous value in memory.
 		r = &putResult{}
 	} else {
 		if len(m.freeResults) == 0 {

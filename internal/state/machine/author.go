@@ -28,8 +28,8 @@ const (
 	authorContinues
 )
 
-// embeddedAuthor is the default author for the history: the application that embeds the member. It is used if a command names neither a
-// caller nor an author.
+// embeddedAuthor identifies the application that embeds the member. The change history attributes a command to it if the command names
+// no sender.
 var embeddedAuthor = appendAuthor(nil, &kv.Author{Interface: kv.InterfaceEmbedded})
 
 // AppendAuthor adds details about the sender to an encoded command, if the change history needs them. Call it after [AppendCaller].
@@ -123,8 +123,8 @@ func shorten(s string, limit int) string {
 	return s[:end]
 }
 
-// author cuts the encoded author off the end of d.data, and returns it without its length. The layout of d.data is: command, author,
-// length of the author (2 bytes).
+// author removes the details about a command's sender from the end of d.data, and returns them. In the encoding, they are followed by
+// their length (2 bytes).
 func (d *decoder) author() []byte {
 	if d.err != nil {
 		return nil

@@ -78,10 +78,10 @@ func (m *Machine) auditTokenLimits(token string, old, now kv.TokenLimits) {
 	}
 }
 
-// checkLeaseLimit returns an error if the caller has reached its maximum number of leases. If the lease id already exists, it returns
-// nil even at the limit, because a client that repeats its request must receive [kv.ErrLeaseExists].
+// checkLeaseLimit returns an error if the caller has reached its maximum number of leases.
 func (m *Machine) checkLeaseLimit(id kv.LeaseID) error {
 	limit := m.access.caller.Limits().Leases
+	// Skip the check if the lease already exists. A retried request must get [kv.ErrLeaseExists], even at the limit.
 	if limit == 0 || m.leaseExists(id) {
 		return nil
 	}

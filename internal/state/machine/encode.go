@@ -18,8 +18,8 @@ import (
 func EncodeTxn(dst []byte, t *kv.Txn) []byte {
 	unconditional := len(t.Compare) == 0 && len(t.Failure) == 0
 	singlePut := unconditional && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut
-	// Use the shorter encoding kindPut for a simple put. A put of a schema needs kindTxn, because only that code path lets
-	// administrators write it without a key permission; see [Machine.managesSchema].
+	// A simple put gets a shorter encoding. A put of a schema must stay a transaction, because only transactions honor an
+	// administrator's right to write schemas; see [Machine.managesSchema].
 	if singlePut && t.ID.IsZero() && !schemakey.Is(t.Success[0].Key) {
 		return appendPut(append(dst, byte(kindPut), 0), &t.Success[0], nil)
 	}

@@ -78,8 +78,8 @@ func (m *Machine) setDeadlines() {
 	}
 }
 
-// recordLineage records that the current caller has created the access token with the given ID. The arguments old and next are the auth
-// tables before and after the command. It changes only next, and does nothing if the token already exists in old.
+// recordLineage records the current caller as the creator of a new access token. Pass the auth tables from before and after the
+// command; the latter are modified.
 func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 	if _, existed := old.AccessToken(id); !existed && m.ClusterLevel() >= Level4 {
 		next.RecordTokenCreator(id, &m.access.caller)
@@ -98,8 +98,8 @@ func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	return ended
 }
 
-// DatedAuthTables is like [Machine.AuthTables], but also computes the wall-clock expiry time of each access token with a TTL. This is
-// needed below feature level 4, where these times are not stored. If m has recorded no wall-clock time, nothing is computed.
+// DatedAuthTables is like [Machine.AuthTables], but fills in the tokens' wall-clock expiry times if the wall-clock time is known.
+// Clusters below feature level 4 do not store these times.
 func (m *Machine) DatedAuthTables() *auth.Tables {
 	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
 }

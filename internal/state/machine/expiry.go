@@ -46,16 +46,16 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota picks the keys for one expiry command, so that either all or none of them are under a quota. The change history has a
-// separate disk budget for keys under a quota, and can charge a command to only one budget.
+// selectByQuota filters expired keys so that one command never mixes keys with and without a quota. The change history stores these two
+// kinds separately, and cannot split a command between them.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil
 	return slices.DeleteFunc(keys, func(k ExpiredKey) bool { return (quotas.of(k.Key) != nil) != hasQuota })
 }
 
-// addModRevisions looks up the given keys in the store, and returns them with their ModRevision. It omits keys that no longer exist or
-// have not expired. The parameter now is the current cluster time.
+// addModRevisions fills in the ModRevision of each expired key. It drops keys that no longer exist, or have not expired by the given
+// time.
 func (m *Machine) addModRevisions(keys []ExpiredKey, now kv.Time) []ExpiredKey {
 	if len(keys) == 0 {
 		return nil
@@ -112,8 +112,8 @@ func (m *Machine) TimeCommand(term kv.Term, since kv.Time) []byte {
 	return EncodeExpire(nil, term, nil, nil)
 }
 
-// While access tokens wait to expire, the leader regularly writes its time to the Raft log; see [publishedAccess.timeCommandDue]. The
-// interval is 1/64 of the time until the next expiry, and at most one hour.
+// These constants set how often the leader writes its time to the Raft log while any access token has a TTL. The interval is 1/64 of
+// the time until the next expiry, and at most one hour.
 const (
 	timeCommandFraction    = 64
 	maxTimeCommandInterval = kv.Time(time.Hour / time.Millisecond)

@@ -115,8 +115,8 @@ func (m *Machine) WallDeadline(mark uint64) int64 {
 	return m.AuthTables().Deadline(mark)
 }
 
-// TimeAt estimates the cluster time at the given wall-clock time, which must be later than the last log entry. It returns 0 below
-// feature level 4, or if no log entry has contained a wall-clock time yet.
+// TimeAt converts a wall-clock time to an estimated time on the cluster's internal clock. The time must be later than the last log
+// entry. The result is 0 if no estimate is possible.
 func (m *Machine) TimeAt(wall time.Time) kv.Time {
 	offset := m.wallOffset.Load()
 	if offset == 0 || m.ClusterLevel() < Level4 {

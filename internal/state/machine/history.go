@@ -39,11 +39,12 @@ type History struct {
 	// Started stays 0 until an applied log entry provides a wall-clock time.
 	Start   kv.Revision
 	Started int64
-	// Purges contains the most recent purges, oldest first. PurgeCount counts all purges, including those that were dropped from this
-	// list. Forgotten is the revision of the newest dropped purge.
-	Purges     []Purge
+	// Purges lists the most recent requests to erase values from the history, oldest first.
+	Purges []Purge
+	// PurgeCount counts all purges, including old ones that are no longer listed.
 	PurgeCount uint64
-	Forgotten  kv.Revision
+	// Forgotten is the revision of the newest purge that is no longer listed.
+	Forgotten kv.Revision
 	// Losses lists the points in the history at which a disaster recovery may have lost changes, oldest first. A recovery is listed
 	// only if it removed members.
 	Losses []Loss

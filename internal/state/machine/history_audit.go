@@ -15,15 +15,14 @@ import (
 // maxAuditText is the maximum length of each text (action, target, details) in the history record of an administrative change.
 const maxAuditText = 4 << 10
 
-// audit records an administrative change by the author of the current command.
-//
-//	admin = index action target details
+// audit records an administrative change in the history, on behalf of the current command's sender.
 func (m *Machine) audit(action, target, details string) {
 	r := &m.recorder
 	if !r.enabled {
 		return
 	}
 	m.addEvent(Admin)
+	// The format is: Raft index, action, target, details.
 	admin := binary.AppendUvarint(nil, uint64(m.applied.index))
 	for _, text := range [...]string{action, target, details} {
 		admin = appendBytes(admin, shorten(text, maxAuditText))

@@ -70,21 +70,22 @@ type Event struct {
 	Admin []byte
 }
 
-// These masks divide the first byte of an encoded history event into its [Series] and two flags. The flags say whether timestamps and a
-// sender follow. If not, those of the previous event apply.
-//
-// An [Admin] event ends with a description of the change.
+// These masks split the first byte of an encoded history event. An event for an administrative change also has a description at its
+// end.
 const (
+	// These bits hold the class of the history record; see [Series].
 	eventSeries = 7
-	eventTime   = 1 << 3
+	// This bit means that timestamps follow. Without it, those of the previous event apply.
+	eventTime = 1 << 3
+	// This bit means that the command's sender follows. Without it, the sender of the previous event applies.
 	eventAuthor = 1 << 4
 )
 
 const (
 	// maxWall is the last millisecond of the year 9999.
 	maxWall = 253402300799999
-	// ignoredStep keeps history timestamps from going backwards. If the wall clock jumps back by less than this many milliseconds, the
-	// previous timestamp is reused. Larger jumps are accepted, so that the timestamps recover after a clock was far ahead.
+	// ignoredStep is how far the wall clock can jump back, in milliseconds, before the history's timestamps follow it. Larger jumps are
+	// accepted, because they may correct a clock that was far ahead.
 	ignoredStep = 60_000
 	// busyVersion is the number of writes after which the change history treats a key as a heartbeat; see [Busy]. Some heartbeat keys,
 	// such as those of Kubernetes, have no TTL or lease by which to recognize them.
@@ -113,12 +114,12 @@ type recorder struct {
 	lastAuthor, nextAuthor []byte
 }
 
-// advanceWall updates the state machine's wall clock from the timestamp of a log entry. If the entry has no valid timestamp, it adds
-// the elapsed cluster time instead.
+// advanceWall updates the state machine's wall clock from the timestamp of a log entry.
 func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 	r := &m.recorder
 	switch {
 	case wall <= 0 || wall > maxWall:
+		// The entry has no valid timestamp, so add the time that has passed since the previous entry.
 		if r.wall != 0 {
 			r.wall += int64(elapsed)
 		}
@@ -136,8 +137,7 @@ func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 	}
 }
 
-// setAuthor sets the author that the history records for a new command. If flagAuthor is set, it decodes the author from the end of the
-// command.
+// setAuthor notes who has sent a new command, for the change history.
 func (r *recorder) setAuthor(d *decoder, flags byte) {
 	r.user = nil
 	r.shownUser = nil
@@ -153,8 +153,8 @@ func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0
 
 func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
-// MayBeBusy reports whether the key could be a heartbeat or a lock. The change history may file the creation and deletion of such a key
-// under [Busy].
+// MayBeBusy reports whether the key could be a heartbeat or a lock. If so, the history may store its creation and deletion in the
+// separate files for frequent changes; see [Busy].
 func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {

@@ -13,8 +13,8 @@ import (
 
 // QuotaPeriod records that a key prefix had a quota from revision After+1 to revision Last.
 //
-// The change history stores keys with a quota separately; see [QuotaMain]. If it loses some of those records, the periods show which
-// prefixes are affected, besides Concord's reserved keys.
+// Keys with a quota have their own history files; see [QuotaMain]. If one of these files is lost, the periods tell which user keys it
+// may have covered.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision

@@ -88,7 +88,7 @@ type Machine struct {
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
-	// unwrittenPrefix equals Options.Prefix until a key with that prefix is put, and is empty afterwards; see [Machine.PrefixWritten].
+	// unwrittenPrefix is the key prefix that [Machine.PrefixWritten] is waiting for. The first put under that prefix clears it.
 	unwrittenPrefix string
 
 	// storeMu guards store and storeReplaced, because Restore replaces them. The

@@ -20,8 +20,8 @@ func weightOf(r *mvcc.Record) weight {
 	return weight{size: int64(len(r.Key) + len(r.Value)), lease: r.Lease}
 }
 
-// maxIdleBytes limits the total size of the lock keys that idle queue workers hold under one quota's prefix. If these keys counted
-// towards the quota itself, they could leave no room for new jobs.
+// maxIdleBytes is the space that each quota sets aside for the lock keys of idle queue workers. It comes on top of the quota, so that
+// these keys cannot crowd out new jobs.
 const maxIdleBytes = 128 << 10
 
 // isIdleWorker reports whether key is a lock key of an idle queue worker. The idle workers of a queue wait for a common lock, and each
@@ -72,8 +72,8 @@ const (
 	// StoresReason lets a queue worker exceed a quota to save the error text of a failed job. Usage may grow to about twice the quota;
 	// see [quotaUse.exceeds].
 	StoresReason
-	// WorksOnJob lets a queue worker exceed a quota to process a job. Usage may grow to about three times the quota, because a job's
-	// lock key can be as large as the job; see [quotaUse.exceeds].
+	// WorksOnJob lets a queue worker use about three times a quota while it processes a job. The extra room is for the job's lock key,
+	// which can be as large as the job; see [quotaUse.exceeds].
 	WorksOnJob
 	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
 	// results of health checks.

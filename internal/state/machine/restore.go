@@ -97,8 +97,9 @@ func (m *Machine) dropKeys() (resume func()) {
 	}
 }
 
-// lockKeys locks storeMu for reading. If a running Restore has freed the old keys, lockKeys first waits until the new keys are loaded.
-// Code that reads only statistics need not call lockKeys, because the statistics of a closed store remain readable.
+// lockKeys read-locks storeMu once the store's keys are available. It may have to wait for a running Restore.
+//
+// Reading the store's statistics needs no such wait, because that also works on a closed store.
 func (m *Machine) lockKeys() {
 	m.storeMu.RLock()
 	for m.loading != nil {

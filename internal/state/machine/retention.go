@@ -29,9 +29,8 @@ func (x revisionSample) isRecent(now kv.Time, written int64) bool {
 	return written-x.written < sampleBytes && now-x.time < sampleTime
 }
 
-// revisionSamples lets the leader find the revision at which to compact, by age or by size. Each sample has a revision, its time, and
-// the bytes written until then. The list is replicated, so a new leader has the same samples. When it gets too long, every second
-// sample in its older half is dropped.
+// revisionSamples records the time and the total bytes written at selected revisions. The leader uses it to choose where to compact. It
+// is replicated, so a new leader has the same samples.
 type revisionSamples struct {
 	list []revisionSample
 }
@@ -42,12 +41,13 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	if n > 0 && rev == s.list[n-1].revision {
 		return
 	}
-	// If samples arrive too fast, overwrite the last one. Dropping the new one could leave an idle store without a sample of its newest
-	// revision.
+	// If samples arrive too fast, replace the last one with the new one. The newest revision must always have a sample, because no more
+	// writes may follow.
 	if n > 1 && s.list[n-2].isRecent(now, written) {
 		s.list[n-1] = revisionSample{time: now, revision: rev, written: written}
 		return
 	}
+	// If the list is full, drop every second sample in its older half.
 	if len(s.list) == maxSamples {
 		kept := s.list[:0]
 		for i, x := range s.list {

@@ -13,8 +13,8 @@ type memoryCheck struct {
 	awaited   kv.Revision // the last compacted revision for which the machine has waited until old views are closed
 }
 
-// makeRoom frees compacted versions before the commands are applied, if memory is nearly full. A member that catches up needs this,
-// because it applies entries faster than [Machine.Maintain] normally frees memory. Unlike the leader, it cannot refuse writes.
+// makeRoom frees compacted key versions if memory is nearly full. A follower that is catching up cannot refuse writes, and could
+// otherwise fill its memory faster than the regular cleanup frees it.
 func (m *Machine) makeRoom(commands [][]byte) {
 	for _, command := range commands {
 		m.room.unchecked += len(command)

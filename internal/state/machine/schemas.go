@@ -21,8 +21,7 @@ import (
 type Schema struct {
 	kv.Schema
 	revision uint64 // the value of [Schemas.Revision] after this schema was set
-	// The field "since" is the store revision at which this key prefix first got a schema. It is 0 if that happened below feature level
-	// 4.
+	// This is the revision at which the key prefix first got a schema. It is 0 if the cluster's feature level was below 4 at the time.
 	since uint64
 
 	// These fields cache the result of [Schema.Compiled]. They are not part of the replicated state.
@@ -53,13 +52,13 @@ func (s *Schemas) All() []*Schema { return s.table.rules }
 // Get returns the schema of exactly this prefix, or nil.
 func (s *Schemas) Get(prefix string) *Schema { return s.table.get(prefix) }
 
-// For returns the schema against which the single write op must be checked, or nil. It never returns a strict schema, because a strict
-// schema validates all keys of its prefix together, and not a single write.
+// For returns the schema that a single write must satisfy, or nil.
 func (s *Schemas) For(op *kv.Op) *Schema {
 	deletesOneKey := op.Kind == kv.OpDelete && len(op.End) == 0
 	if !setsValue(op) && !deletesOneKey {
 		return nil
 	}
+	// A schema in strict mode validates all keys under its prefix together, so it cannot check a single write.
 	if one := s.table.of(op.Key); one != nil && !one.Strict {
 		return one
 	}
