@@ -171,10 +171,12 @@ func NewSecret() string { return secret.New() }
 // Rejoin needs the option [Cluster] or [Peers].
 func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 
-// Heal lets a member whose data is damaged or outdated discard that data and rejoin automatically, as 'concord serve' does. In
-// contrast to [Rejoin], [Open] first checks that nothing is lost: the other voters must have a leader, and they must have all
-// committed entries that are still readable on this member. A member heals at most once per day. Healing needs feature level
-// 4.
+// Heal lets a member discard damaged or outdated data and rejoin automatically, as 'concord serve' does. A member heals at most once
+// per day. Healing needs feature level 4.
+//
+// Unlike with [Rejoin], [Open] first checks that nothing would be lost:
+//   - The other voters must have a leader.
+//   - They must have all committed entries that this member can still read.
 func Heal() Option { return func(c *config) { c.Heal = true } }
 
 // LeaveOnClose makes [Node.Close] remove the member from its [Cluster], so that an application can scale down to one copy. The next
@@ -212,9 +214,11 @@ func Peers(own string, all map[string]string) Option {
 func PeerListener(l net.Listener) Option { return func(c *config) { c.PeerListener = l } }
 
 // PeerTLS sets the TLS configuration for all connections between members. All members need it.
-// server is used for incoming connections and must define which client certificates are accepted.
-// client is called for every outgoing connection, so it can return changed certificates. If client
-// returns an empty ServerName, the member uses the host name of the address.
+//
+// The first argument is for incoming connections. It must define which client certificates are accepted.
+//
+// The callback runs for every outgoing connection, so it can return renewed certificates. An empty ServerName defaults to the host name
+// of the peer's address.
 func PeerTLS(server *tls.Config, client func() *tls.Config) Option {
 	return func(c *config) { c.PeerTLS = member.TLSConfig{Server: server, Client: client} }
 }
@@ -229,10 +233,11 @@ func ClusterToken(token string) Option { return func(c *config) { c.Token = toke
 // member list, not to those in [Peers].
 func OperatorManaged() Option { return func(c *config) { c.OperatorManaged = true } }
 
-// JoinExisting starts a member that an operator has added with [Admin].AddMember, like etcd's
-// initial-cluster-state "existing". [Open] asks the other [Peers] for the member that was added
-// with this peer address. Open fails if no peer knows such a member, or if that member was started
-// before. JoinExisting implies [OperatorManaged]. It has no effect on a member that has data.
+// JoinExisting starts a member that an operator has added with [Admin].AddMember, like etcd's initial-cluster-state "existing". It
+// implies [OperatorManaged], and has no effect on a member that has data.
+//
+// [Open] asks the other [Peers] to look up this member by its peer address. It fails if none of them knows the member, or if the member
+// was started before.
 func JoinExisting() Option {
 	return func(c *config) { c.OperatorManaged, c.JoinExisting = true, true }
 }
@@ -268,9 +273,10 @@ func JoinDNS(names ...string) ClusterOption {
 // file again when it changes.
 func JoinFile(path string) ClusterOption { return func(c *clusterConfig) { c.SeedFile = path } }
 
-// Listen sets the address on which the member listens for other members. The default is
-// :2380, or the next free port if another process uses it. advertise contains the addresses
-// at which other members reach this member. The default is the addresses of all interfaces.
+// Listen sets the address on which the member listens for other members. The default is :2380, or the next free port if that one is in
+// use.
+//
+// The optional arguments are the addresses at which other members reach this member. They default to the addresses of all interfaces.
 func Listen(addr string, advertise ...string) ClusterOption {
 	return func(c *clusterConfig) { c.Listen, c.Advertise = addr, advertise }
 }

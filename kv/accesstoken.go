@@ -164,8 +164,7 @@ type NewAccessToken struct {
 	// the token has only the right [AnyUser].
 	Roles       []string
 	Permissions []Permission
-	// TTL is the lifetime of the token in cluster time, at most [MaxTTL]. 0 means that
-	// the token does not expire.
+	// TTL is the lifetime of the token on the cluster's clock ([Time]), at most [MaxTTL]. 0 means that the token does not expire.
 	TTL time.Duration
 	// Machine optionally names a host, and makes this token that host's root token. The token must then have the root role and no TTL.
 	//

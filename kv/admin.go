@@ -106,8 +106,8 @@ type ReadChange struct {
 type AlarmAdmin interface {
 	// Alarms returns the raised alarms, sorted by type and member.
 	Alarms() []Alarm
-	// SetAlarm raises the alarm a, or clears it if raised is false. changed is false if
-	// the alarm was already in that state. A request for [AlarmAny] changes nothing.
+	// SetAlarm raises (true) or clears (false) an alarm, and reports whether this has changed anything. A request for [AlarmAny]
+	// changes nothing.
 	SetAlarm(ctx context.Context, a Alarm, raised bool) (changed bool, err error)
 	// Downgrade returns the target version of the downgrade, x.y.z, or an empty
 	// string if none is in progress.

@@ -279,8 +279,7 @@ type LoginToken struct {
 	ID TokenID
 	// Caller is the identity of requests with this token.
 	Caller Caller
-	// TTL is the time after which the token expires unless it is renewed, in cluster
-	// time. It must be positive.
+	// TTL is how long the token stays valid without a renewal, on the cluster's clock ([Time]). It must be positive.
 	TTL time.Duration
 }
 

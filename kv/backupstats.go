@@ -9,8 +9,8 @@ type BackupStats struct {
 	Destination string
 	// Interval is the time between two full backups.
 	Interval time.Duration
-	// Verified is the time of the newest full backup whose checksum was checked after its upload. Uploaded is the time of the newest state
-	// of the store that has reached the backup destination. The zero time means that there is no such backup, or that the time is unknown.
+	// Verified is the time of the newest full backup whose checksum was checked after the upload. Uploaded is the time up to which
+	// changes have been backed up. Each is zero if it is unknown or there is no backup.
 	Verified, Uploaded time.Time
 	// Failure is the reason why backups fail at present. It is empty if the member is not the leader.
 	Failure string

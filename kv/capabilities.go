@@ -47,7 +47,8 @@ type Capabilities struct {
 	Stats StatsReporter
 	// ServerStats lets the API server pass its statistics to the member.
 	ServerStats ServerStatsSink
-	// Observe makes the member report its events to o, and call count after each API call. Calling stop ends both.
+	// Observe makes the member report its events to o. The second argument is a callback that runs after each API call. The returned
+	// function unregisters both.
 	Observe func(o observe.Observer, count func(observe.API)) (stop func())
 	// ReportLimit passes an event about one of the server's limits to all observers of the member.
 	ReportLimit func(observe.Limit)
@@ -74,7 +75,7 @@ type Capabilities struct {
 	// TokenLimits returns the limits of an access token. The argument mark identifies the token; see [TokenID.Mark]. The call reads only
 	// local memory.
 	TokenLimits func(mark uint64) (_ TokenLimits, exists bool)
-	// ReportCallers registers a callback, source. The member calls source to learn how much load each client causes on it.
+	// ReportCallers registers a callback that tells the member how much load each client causes.
 	ReportCallers func(source func() []CallerUsage)
 
 	// BackupScheduler reads and changes the stored backup schedule.

@@ -96,7 +96,6 @@ type Cluster interface {
 	RemoveMember(ctx context.Context, id MemberID) error
 	// UpdateMember replaces the addresses of the member m.ID.
 	UpdateMember(ctx context.Context, m Member) error
-	// MoveLeader transfers leadership to a member. If to is 0, the leader chooses the
-	// member with the most up-to-date log.
+	// MoveLeader transfers leadership to the given member. With the ID 0, the leader chooses the member with the most up-to-date log.
 	MoveLeader(ctx context.Context, to MemberID) error
 }

@@ -10,9 +10,7 @@ import (
 type change struct {
 	key []byte
 	end []byte // the first key after a deleted range; nil for a put
-	// op is the index of the operation that makes the change, within its branch (Success or
-	// Failure). If the change is inside a nested transaction, op is the index of the nested
-	// transaction itself.
+	// op is the index of the operation in Txn.Success or Txn.Failure. All changes of a nested transaction have the same index.
 	op     int
 	nested bool
 }

@@ -62,8 +62,8 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = majorityAdvice(silent, h.Voters)
-		// Do not advise starting the missing voters if a disaster recovery has created a second cluster from the same data. Reviving
-		// the old cluster would make the recovered one reject writes.
+		// A disaster recovery has created a second cluster from the same data. Do not advise starting the missing voters: if the old
+		// cluster came back, the recovered one would reject writes.
 		if slices.ContainsFunc(o.Members, stoppedByConflict) {
 			h.Next = "select the data to keep before you start further members"
 		}
@@ -111,8 +111,8 @@ func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
 	}
 }
 
-// brokenLinks returns one text for each pair of voters that cannot reach each other. If learners is true, it instead describes the members
-// that each learner cannot reach.
+// brokenLinks returns a text such as "n1 cannot reach n2" for each broken connection. Pass false for the connections between voters,
+// and true for those of learners.
 func (o *Overview) brokenLinks(learners bool) (links []string) {
 	for i := range o.Members {
 		for k := range o.Members {

@@ -67,8 +67,8 @@ type HistorySettings struct {
 	Enabled bool
 	// MaxAge is how long records are retained, in cluster time.
 	MaxAge time.Duration
-	// MaxBytes limits the disk space of the history on each member. If a tenth of the member's file system is smaller, that is the
-	// limit. Each class of records ([Series]) gets a fixed share of the space.
+	// MaxBytes limits the disk space of the history on each member. The history is also limited to a tenth of the member's file system.
+	// [Series] describes how the space is divided.
 	MaxBytes int64
 	// Exclude contains the prefixes of the keys whose values are never recorded, sorted. The changes of these
 	// keys are recorded without values. A new prefix does not affect existing records; see [History.Purge].

@@ -25,8 +25,8 @@ type Author struct {
 	// Reverts and Restores describe an undo. Reverts is the revision that was undone. Restores is the earlier revision to which a range
 	// of keys was reset. Each is 0 if it does not apply. The client supplies both values.
 	Reverts, Restores Revision
-	// Continues links the transactions of one undo or import. In each transaction after the first, it is the revision of the first
-	// transaction; otherwise it is 0. The client supplies the value.
+	// Continues links the transactions of an undo or import that needs several. The client leaves it 0 in the first transaction. In the
+	// others, it sets it to the revision of the first.
 	Continues Revision
 	// OverrideSchema lets the write succeed even if it violates a schema. The caller needs the [ManageCluster] right.
 	//
@@ -102,7 +102,7 @@ func WithAuthor(ctx context.Context, a Author) context.Context {
 	return &authorContext{ctx, a}
 }
 
-// AuthorOf returns the author that [WithAuthor] has added to ctx, or nil. The result must not be modified.
+// AuthorOf returns who is making a change, as set by [WithAuthor], or nil. The result must not be modified.
 func AuthorOf(ctx context.Context) *Author {
 	a, _ := ctx.Value(authorKey{}).(*Author)
 	return a

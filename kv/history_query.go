@@ -8,10 +8,8 @@ import (
 
 // Series is a class of history records. A query can combine classes with |.
 //
-// Each class has its own share of the history's disk space. If any [Quota] exists, the 7/16 share of [SeriesBusy] is split up:
-//   - 3/16 for [SeriesMain] records that change only keys under a quota
-//   - 1/16 for SeriesBusy records that change only keys under a quota
-//   - 3/16 for the other SeriesBusy records
+// Each class has its own share of the history's disk space. If any [Quota] exists, records that change only keys under a quota get
+// separate shares: 3/16 for [SeriesMain], and 1/16 for [SeriesBusy]. The normal share of SeriesBusy then shrinks from 7/16 to 3/16.
 type Series uint8
 
 // The series.
@@ -88,11 +86,10 @@ type HistoryQuery struct {
 	//   - "cluster" or "embedded", which also match [Author.Interface]
 	//   - an IP address, which requires the [ManageAuth] right
 	Author string
-	// Own selects only the caller's own changes. They are recognized by the identity from [WithCaller] and [WithAuthor], or by the IP
-	// address for an anonymous caller. A deleted user or token with the same name does not match.
-	//
-	// With both Own and NoChanges, the caller also gets its records for keys that it may not read. These records have no
-	// [Author.Message].
+	// Own selects only the changes that the caller has made.
+	//   - The caller is identified by [WithCaller] and [WithAuthor]. An anonymous caller is identified by its IP address.
+	//   - Changes by a deleted user or token with the same name are not selected.
+	//   - If NoChanges is set too, the result includes records about keys that the caller may not read, without their [Author.Message].
 	Own bool
 	// HideRoutine omits these routine changes, and counts them in [HistoryPage.Hidden]:
 	//   - automatic changes, such as those of locks and queues (see [KeyClass])
@@ -121,8 +118,8 @@ type HistoryPage struct {
 	Header
 	// Records contains the records, newest first.
 	Records []HistoryRecord
-	// Gaps contains the ranges of missing history records that the query has reached on this page, newest first. The missing records may or
-	// may not have matched the query. Two pages can list the same gap.
+	// Gaps lists where history records are missing in the revisions that this page covers, newest first. It is unknown whether those
+	// records would have matched the query. Two pages can list the same gap.
 	Gaps []HistoryGap
 	// Continue is the value of [HistoryQuery.Continue] that requests the next page. It is empty on the last page. A member limits the work
 	// for one page, so a page can have few or no records although more follow. The last page can be empty.
@@ -197,8 +194,8 @@ const (
 	ValuePurged
 	// ValueInGap: the key was changed, or may have been changed, in a [HistoryGap].
 	ValueInGap
-	// ValueTooLarge: the values of this revision did not fit into the history's disk budget. Each class of changes has its own budget;
-	// see [Series].
+	// ValueTooLarge: the values that this revision changed did not fit into the disk space for the history. [Series] describes how that
+	// space is divided.
 	ValueTooLarge
 )
 
@@ -235,8 +232,8 @@ type HistoryGap struct {
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
 	Reason       GapReason
-	// Holder and HolderAddr are the name and client address of another member to query: it has some of the requested records that are
-	// missing here. Both are empty if no such member has responded.
+	// Holder is the name of another member that has some of the missing records, and HolderAddr is its client address. Repeat the query
+	// there to get them. Both are empty if no such member has responded.
 	Holder, HolderAddr string
 }
 
@@ -325,10 +322,11 @@ type PastRangeResult struct {
 	KVs []KeyValue
 	// Unknown contains the keys whose state at the revision cannot be determined, in key order.
 	Unknown []UnknownKey
-	// Gaps lists the revisions after the requested one whose history records are missing and can affect the result, newest first.
+	// Gaps lists the missing parts of the history that can make this result incomplete, newest first. All are after the requested
+	// revision.
 	//
-	// A key that was deleted in one of these revisions may be absent from both KVs and Unknown. If only [SeriesBusy] records are
-	// missing, this affects only keys with a lease or TTL, and keys under [ReservedPrefix].
+	// A key that was deleted during a gap may appear in neither KVs nor Unknown. A gap that is limited to [SeriesBusy] can hide only
+	// keys with a lease or TTL, and keys under [ReservedPrefix].
 	Gaps []HistoryGap
 	// Next is the [PastRange.Key] for the next page, or nil on the last page. A page can be empty although more follow.
 	Next []byte

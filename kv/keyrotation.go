@@ -63,8 +63,8 @@ type KeyReport struct {
 	// Secrets and Authorities contain the IDs of the accepted cluster secrets and of the certificate
 	// authorities. The first of each is in use.
 	Secrets, Authorities []string
-	// Pending is true while a [KeyRotation] is incomplete on the member. Transition is true while that rotation is in its transition
-	// period; see [KeysInTransition].
+	// Pending is true while a [KeyRotation] is incomplete on the member. Transition is true while the rotation gives clients time to
+	// trust the new certificate authority; see [KeysInTransition].
 	Pending, Transition bool
 	// Problem explains why the member would fail to restart with its current files.
 	Problem string

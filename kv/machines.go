@@ -13,14 +13,14 @@ const (
 	// JoinTokenPrefix starts the names under which join tokens are stored. A join token that may be used three times is stored as three
 	// access tokens.
 	JoinTokenPrefix = "join-"
-	// JoiningTokenPrefix starts the name of a placeholder token. Such a token has no permissions, and only reserves the name of a new
-	// machine.
+	// JoiningTokenPrefix starts the name of a placeholder token, which reserves a name for a host that is joining the cluster. The
+	// token has no permissions.
 	JoiningTokenPrefix = "joining-"
 )
 
 func (t *AccessToken) isRoot() bool { return slices.Contains(t.Roles, RootName) }
 
-// unrecorded reports whether t is a permanent root token for which the cluster has recorded neither a machine nor a creator.
+// unrecorded reports whether t is a permanent root token whose host and creator are both unknown.
 func (t *AccessToken) unrecorded() bool {
 	return t.Machine == "" && t.Creator == "" && t.Expires == 0 && t.isRoot()
 }

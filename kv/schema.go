@@ -50,8 +50,8 @@ type Violation struct {
 	Rule, Expected string
 	// Warn is true if the violation does not prevent the write.
 	Warn bool
-	// OptionalMap is set if a key cannot be deleted alone, but a prefix that contains it can be deleted as a whole. It is the longest
-	// such prefix. For example, it is "tls/" if that section is optional but requires "tls/cert".
+	// OptionalMap suggests a prefix to delete as a whole when a key cannot be deleted alone. For example, it is "tls/" if the schema
+	// makes that section optional, but requires "tls/cert" within it. It is the longest such prefix, or empty.
 	OptionalMap string
 }
 

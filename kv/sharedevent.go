@@ -20,9 +20,9 @@ type SharedEvent struct {
 
 const encodings = 2
 
-// Encoded returns the result of encode for this event, and caches it. The argument encoding, 0 or
-// 1, selects one of two caches. The caller must not modify the result. Concurrent calls with an
-// empty cache can each call encode.
+// Encoded encodes the event with the callback, and caches the result. The caller must not modify it.
+//
+// Two formats can be cached: pass 0 for one and 1 for the other. Concurrent calls may each run the callback until a result is cached.
 func (e *SharedEvent) Encoded(encoding int, encode func(*Event) []byte) []byte {
 	if data := e.encoded[encoding].Load(); data != nil {
 		return *data

@@ -94,9 +94,8 @@ type Leaser interface {
 	// Revoke deletes a lease and the keys that are attached to it, at one revision. It
 	// returns [ErrLeaseNotFound] if the lease does not exist.
 	Revoke(ctx context.Context, id LeaseID) (Header, error)
-	// TimeToLive returns the remaining time of a lease and, if keys is true, the keys
-	// that are attached to it. It returns [ErrLeaseNotFound] if the lease does not
-	// exist. The read is linearizable.
+	// TimeToLive returns the remaining time of a lease, or [ErrLeaseNotFound]. Pass true to also get the keys that are attached to it.
+	// The read is linearizable.
 	TimeToLive(ctx context.Context, id LeaseID, keys bool) (LeaseResult, error)
 	// Leases returns the leases that have not expired, sorted by ID. The read is linearizable.
 	Leases(ctx context.Context) (LeasesResult, error)
@@ -152,10 +151,10 @@ type WatchRequest struct {
 	// ProgressRequests is an optional channel. Each value requests a progress notification.
 	// The watch yields the notification after all changes up to the current revision.
 	ProgressRequests <-chan struct{}
-	// Reserve limits the memory for events; nil means no limit. Before a member copies more than 16
-	// KiB of events, it calls Reserve with the context of the watch. After it has delivered these
-	// events, it calls the function release. Reserve may wait for memory. If Reserve returns an
-	// error, the watch ends. A network client ignores Reserve.
+	// Reserve limits the memory for events; nil means no limit. A network client ignores it.
+	//
+	// A member calls Reserve before it copies more than 16 KiB of events, and calls the returned function after it has delivered them.
+	// Reserve receives the context of the watch, and may wait for memory. An error ends the watch.
 	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
 }
 

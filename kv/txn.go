@@ -126,9 +126,8 @@ type OpResult struct {
 	Deleted int64
 	// Prev contains the replaced or deleted keys, if [Op.PrevKV] was set.
 	Prev []KeyValue
-	// Range is the result of an OpRange. If earlier operations of the transaction have
-	// changed keys, its header contains the revision of the transaction. Otherwise it
-	// contains the revision before the transaction.
+	// Range is the result of an OpRange. Its header has the revision that the read saw. For example, if the store is at revision 5,
+	// that is 5 before the transaction's first change, and 6 after it.
 	//
 	// Txn is the result of an OpTxn. Its header is that of the outermost transaction.
 	Range *RangeResult

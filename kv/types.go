@@ -74,8 +74,8 @@ type KeyValue struct {
 	Version int64
 	// Lease is the lease to which the key is attached, or 0.
 	Lease LeaseID
-	// Expires is the cluster time at which the key expires, or 0 if the last put
-	// had no TTL. Compare it with [Header.Time] or [Status.Time].
+	// Expires is when the key expires, or 0 if the last put had no TTL. It is not a wall-clock time: compare it with [Header.Time] or
+	// [Status.Time].
 	Expires Time
 }
 

@@ -31,8 +31,8 @@ type Zone struct {
 	Critical bool
 }
 
-// ZonesOf returns the zones of the members, sorted by name, or nil if no member has a zone. The function up must report whether
-// members[index] counts towards the majority.
+// ZonesOf returns the zones of the members, sorted by name, or nil if no member has a zone. The callback must report whether the member
+// at an index is healthy enough to count towards the majority.
 func ZonesOf(members []Member, up func(index int) bool) (zones []Zone) {
 	if !slices.ContainsFunc(members, func(m Member) bool { return m.Zone != "" }) {
 		return nil

@@ -47,8 +47,7 @@ func (h *Hub) Load() *Observer {
 	return &none[0]
 }
 
-// Add adds an observer. The returned function removes it. After remove returns, a call of the
-// observer that began earlier can still be running.
+// Add adds an observer, and returns a function that removes it. The removal does not wait for running calls of the observer.
 func (h *Hub) Add(o Observer) (remove func()) {
 	added := &o
 	h.mu.Lock()
@@ -97,8 +96,7 @@ func (h *Hub) combine() {
 	}
 }
 
-// callAll returns a function that passes an event of type E to all observers, or nil if no
-// observer has a function for this type. pick selects this function from an observer.
+// callAll combines the observers' callbacks for events of type E into one function. It returns nil if no observer has such a callback.
 func callAll[E Event](h *Hub, pick func(*Observer) func(E)) func(E) {
 	var all []func(E)
 	for _, o := range h.all {

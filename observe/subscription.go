@@ -59,8 +59,8 @@ func (s *Subscription) observer() Observer {
 	}
 }
 
-// enqueue returns a function that adds events of type E to the buffer of s, or nil if s is
-// subscribed to none of names. names contains the names of all events of type E.
+// enqueue returns a callback that adds events of type E to the subscription's buffer. Pass all event names of that type. The result is
+// nil if the subscriber wants none of them.
 func enqueue[E Event](s *Subscription, names ...string) func(E) {
 	if s.names != nil && !slices.ContainsFunc(names, func(name string) bool { return s.names[name] }) {
 		return nil

@@ -205,10 +205,8 @@ type ClientLimits struct {
 	// InFlightBytes, it waits until no other large request is in progress. Requests of 64 to 256 KiB
 	// have a separate limit of the same size, above which the server rejects them.
 	InFlightBytes int64
-	// ArrivingBytes limits the memory of partly received messages, for all clients together;
-	// default InFlightBytes. While these messages exceed the limit, the server closes connections.
-	// It first closes the connection for which the number of buffered bytes, multiplied by their
-	// age, is highest.
+	// ArrivingBytes limits the memory of partly received messages, for all clients together; default InFlightBytes. Above the limit,
+	// the server closes connections. Those with large, slow messages go first, ranked by buffered bytes times age.
 	ArrivingBytes int64
 	// Rate is the number of requests per second that one caller may make on average; default
 	// unlimited. Burst is the number of requests that it may make at once; default Rate. Above the

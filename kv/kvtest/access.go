@@ -219,8 +219,8 @@ func accessList(a *tokenEnv) {
 	a.wantError("list as an anonymous caller", err, kv.ErrUserEmpty)
 }
 
-// watch runs a watch until it ends. began receives a value after the first batch of
-// events, and done receives the final error.
+// watch starts a watch in the background. The first channel signals that the watch has started, and the second receives its final
+// error.
 func (a *tokenEnv) watch(ctx context.Context, key string) (began <-chan struct{}, done <-chan error) {
 	begins, ends := make(chan struct{}, 1), make(chan error, 1)
 	go func() {

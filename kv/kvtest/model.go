@@ -48,8 +48,7 @@ type modelClient struct {
 
 var _ kv.Store = (*Model)(nil)
 
-// NewModel returns an empty store at revision 1 and cluster time 0. Zero fields of
-// limits mean their defaults.
+// NewModel returns an empty store at revision 1, with its clock at 0. Limits that are zero get their defaults.
 func NewModel(limits kv.Limits) *Model {
 	return &Model{
 		limits:   limits.WithDefaults(),
@@ -61,8 +60,8 @@ func NewModel(limits kv.Limits) *Model {
 	}
 }
 
-// Advance advances cluster time by d. First, leases expire in the order of their deadlines and IDs,
-// each at its own revision. Then all keys whose TTL has expired are deleted at one revision.
+// Advance moves the model's clock forward by d. Leases expire first, ordered by deadline and ID, each at its own revision. Then all
+// keys whose TTL has expired are deleted at one revision.
 func (m *Model) Advance(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

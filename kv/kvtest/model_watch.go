@@ -58,8 +58,8 @@ func (m *Model) follow(ctx context.Context, w *kv.WatchRequest, next kv.Revision
 	}
 }
 
-// openWatch validates w and returns two revisions. "next" is the first revision whose events the watch delivers. "first" is the
-// revision to report in the empty response that confirms the start of the watch.
+// openWatch validates a watch request. It returns the revision at which the events start, and the revision of the empty batch that
+// confirms the watch.
 func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first kv.Revision, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, 0, err
@@ -78,9 +78,8 @@ func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first 
 	return w.Start, min(w.Start-1, m.revision), nil
 }
 
-// nextBatch returns the first batch that has events for the watch w and a revision >= next. If
-// there is no such batch, it returns an empty batch with the current revision. The returned channel
-// is closed when the store changes again.
+// nextBatch returns the watch's first batch of events from the given revision on. If there is none, it returns an empty batch with the
+// current revision. The channel is closed when the store changes again.
 func (m *Model) nextBatch(
 	ctx context.Context, w *kv.WatchRequest, next kv.Revision,
 ) (batch kv.WatchBatch, changed <-chan struct{}, err error) {

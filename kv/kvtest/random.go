@@ -32,8 +32,8 @@ func runRandom(t *testing.T, open func(t *testing.T) kv.Store, o Options) {
 	}
 }
 
-// step is one call of a store in a random test. The function run makes the call and
-// returns its result as text; name describes the call in messages.
+// step is one call to a store in a random test. Its function makes the call and returns the result as text. Its name appears in
+// messages.
 type step struct {
 	name string
 	run  func(ctx context.Context, s kv.Store) string

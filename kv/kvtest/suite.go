@@ -27,8 +27,8 @@ type Options struct {
 	FirstSeed uint64
 }
 
-// Run tests that a store behaves as package kv documents. Each call of open must return
-// a new, empty store, and close it with t.Cleanup.
+// Run tests that a store behaves as package kv documents. The callback must return a new, empty store each time, and close it with
+// t.Cleanup.
 func Run(t *testing.T, open func(t *testing.T) kv.Store, o Options) {
 	o.Limits = o.Limits.WithDefaults()
 	if o.Patience == 0 {
@@ -191,8 +191,7 @@ func (e *testEnv) wantError(err error, want *kv.Error) {
 	}
 }
 
-// The method rejects checks that the transaction t fails with the error in the argument want, and
-// that it does not change the store. Otherwise it fails the test.
+// rejects asserts that a transaction fails with the given error and leaves the store unchanged.
 func (e *testEnv) rejects(want *kv.Error, t kv.Txn) {
 	e.Helper()
 	e.keepsRevision(func() {

@@ -70,8 +70,7 @@ func (w *watching) next() kv.WatchBatch {
 	}
 }
 
-// The method progress reads the next batch and returns its revision. It fails the test if the batch
-// is not a progress notification.
+// progress asserts that the next batch is a progress notification, and returns its revision.
 func (w *watching) progress() kv.Revision {
 	w.e.Helper()
 	batch := w.any()

@@ -49,7 +49,7 @@ func Flush(l *slog.Logger) {
 	if drained == nil {
 		return
 	}
-	// The timeout counts from the start of the current write. So if the output is stuck, repeated calls do not each wait a second.
+	// Count the timeout from the start of the current write, so that a stuck output does not delay every call of Flush again.
 	select {
 	case <-drained:
 	case <-time.After(flushTimeout - time.Since(busySince)):

@@ -179,7 +179,8 @@ func (e *Events) membership(m observe.Membership) {
 	e.countKind(membersAdded, int(m.Kind), int(observe.MemberDemoted))
 }
 
-// countKind counts one event of the given kind. e.counters[first] is the counter for kind 1. Unknown kinds are ignored.
+// countKind counts one event, and ignores unknown kinds. The first argument is the index in e.counters for kind 1. The last is the
+// highest known kind.
 func (e *Events) countKind(first, kind, last int) {
 	if kind >= 1 && kind <= last {
 		e.counters[first+kind-1].Add(1)

@@ -208,8 +208,7 @@ func spanName(r *http.Request) string {
 	return r.Method + " " + r.URL.Path
 }
 
-// unsampledParent is a dummy trace ID and span ID for the header "traceparent". That header needs both IDs, even if it only says that a
-// call of the JSON gateway must not be traced.
+// unsampledParent is a dummy trace ID and span ID. A "traceparent" header needs both, even if it only says "do not trace this call".
 const unsampledParent = "00000000000000000000000000000001-0000000000000001"
 
 func setGatewayParent(r *http.Request, parent string) {

@@ -139,8 +139,8 @@ func unitOf(name string) string {
 	return ""
 }
 
-// converter converts Prometheus metrics to OpenTelemetry's format. now is the time at which
-// the metrics were read. start is the time at which the counters were 0.
+// converter converts Prometheus metrics to OpenTelemetry's format. Its fields say when the counters started at 0, and when they were
+// read.
 type converter struct{ start, now time.Time }
 
 // data converts a metric, or returns nil if its type is unknown. Source: OpenTelemetry,

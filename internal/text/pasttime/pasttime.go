@@ -34,9 +34,10 @@ type Moment struct {
 	Ago      time.Duration
 }
 
-// Parse returns the moment that text describes. The parameter local is the time zone for a time without a zone; if it is nil, such a
-// time is an error. A day without a time means the start of that day. A number without a unit means seconds, and the unit d means 24
-// hours.
+// Parse converts a text such as "14:05" or "2d" to a moment. A date alone means the start of that day. A plain number means seconds
+// ago, and "1d" is 24 hours.
+//
+// The location applies to times without a time zone. If it is nil, such times are an error.
 func Parse(text string, now time.Time, local *time.Location) (Moment, error) {
 	if len(text) > maxLength {
 		return Moment{}, errSyntax

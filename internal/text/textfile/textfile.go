@@ -50,8 +50,8 @@ func DecodeCharacters(data []byte) string {
 	return strings.TrimPrefix(text, byteOrderMark)
 }
 
-// BrokenUTF16 reports whether data is in UTF-16 and contains an incomplete character, which [Decode]
-// replaces or omits. The result line is the number of the first line with such a character.
+// BrokenUTF16 reports whether data is UTF-16 text with an incomplete character, and returns the first affected line number. [Decode]
+// replaces or omits such characters.
 func BrokenUTF16(data []byte) (line int, broken bool) {
 	order := utf16Order(data)
 	if order == nil {
@@ -143,9 +143,8 @@ func Content(line string) string {
 	return line
 }
 
-// FirstLine passes each line of r to the function content, and returns the first result that is not
-// "". It returns "" if there is no such result. It does not wait for the end of the input, so a
-// user at a terminal only has to enter the line.
+// FirstLine cleans each line of r with the callback, and returns the first non-empty result, or "". It does not wait for the end of the
+// input, so it also works on a terminal.
 func FirstLine(r io.Reader, content func(line string) string) (string, error) {
 	var data []byte
 	buf := make([]byte, 4<<10)

@@ -47,8 +47,8 @@ func (h *History) Check(o Options) error {
 	return notLinearizable(model, info, ops, o.Picture)
 }
 
-// notLinearizable returns an error with the operations of each key whose history is not linearizable.
-// If picture is not empty, it also writes a diagram of the history to the file with this name.
+// notLinearizable returns an error that lists the operations on each key whose history is not linearizable. Given a file name, it also
+// writes a diagram to that file.
 func notLinearizable(model porcupine.Model, info porcupine.LinearizationInfo, ops []Operation, picture string) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "not linearizable: %d operations", len(ops))

@@ -85,8 +85,8 @@ type History struct {
 	ops []Operation
 }
 
-// NewHistory returns an empty history. Its recorders call clock concurrently for the
-// current time. If clock is nil, they use monotonic time in nanoseconds.
+// NewHistory returns an empty history. The callback supplies the timestamps of operations, and must be safe for concurrent use. If it
+// is nil, the history uses monotonic time in nanoseconds.
 func NewHistory(clock func() int64) *History {
 	if clock == nil {
 		start := time.Now()

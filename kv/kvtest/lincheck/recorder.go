@@ -59,8 +59,8 @@ func (r *Recorder) Delete(ctx context.Context, key string) (bool, error) {
 	return res.Deleted == 1, err
 }
 
-// Swap writes a key if its modification revision is equal to expect, and reports
-// whether it wrote the key. If expect is 0, the key must not exist.
+// Swap writes a key if it has the expected modification revision, and reports whether it did. The revision 0 means that the key must
+// not exist.
 func (r *Recorder) Swap(ctx context.Context, key, value string, expect kv.Revision) (bool, error) {
 	o := r.begin(Swap, key)
 	o.Value, o.Expect = value, expect
@@ -77,8 +77,7 @@ func (r *Recorder) begin(kind Kind, key string) Operation {
 	return Operation{Client: r.client, Kind: kind, Key: key, Call: r.history.clock()}
 }
 
-// The method end adds the finished operation o to the history, unless err means that o was not
-// executed.
+// end adds a finished operation to the history, unless the error proves that it was not executed.
 func (r *Recorder) end(o Operation, err error) {
 	o.Return = r.history.clock()
 	o.Unknown = err != nil

@@ -12,9 +12,9 @@ import (
 type register struct {
 	exists bool
 	value  string
-	// The field at is the revision of the key's last change. If loose is true, the exact revision
-	// is unknown, and at is only a lower bound.
-	at    kv.Revision
+	// This is the revision of the key's last change.
+	at kv.Revision
+	// This flag means that the revision of the last change is only a lower bound.
 	loose bool
 }
 
@@ -148,6 +148,5 @@ func (o Operation) remove(r register) register {
 	return register{at: o.at(r), loose: o.Answer.Revision == 0}
 }
 
-// The method at returns the revision at which the operation o changed the key. If this revision is
-// unknown, the result is a lower bound.
+// at returns the revision at which the operation changed the key, or a lower bound if that is unknown.
 func (o Operation) at(r register) kv.Revision { return max(o.Answer.Revision, r.at) }
