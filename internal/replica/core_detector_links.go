@@ -101,8 +101,8 @@ func (d *detector) margin(voters []uint64) int {
 	return largestClique(dependable, d.linked) - majority
 }
 
-// tolerance returns how many more voters can fail before commits stop, or -1 if they have already stopped; see [Peers.Tolerance]. The
-// argument is [State.Stuck].
+// tolerance returns how many more voters can fail before commits stop; see [Peers.Tolerance]. It returns -1 if they have already
+// stopped, or if this member no longer applies entries ([State.Stuck]).
 func (d *detector) tolerance(stuck bool) int {
 	tolerance := len(d.roster.members)
 	storesEntries := func(id uint64) bool { return d.storesInTime(id) && d.faultOf(id) != FaultNoDirectory }
