@@ -46,8 +46,8 @@ func (q *query) sameValue(s *scanner, b *block, c *change) (bool, error) {
 	return err == nil && bytes.Equal(b.value(&c.prev), b.value(&c.now)), err
 }
 
-// renews reports whether the change c only refreshes a key that has a lease or TTL. The value, the lease and the TTL must equal those
-// of the previous put. If this is unknown, the result is false.
+// renews reports whether a change only keeps a temporary key alive, by writing the same value, lease and TTL again. If in doubt, it
+// returns false.
 func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 	prev, now := &c.prev, &c.now
 	at := &s.record.Mark
@@ -68,8 +68,8 @@ func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 }
 
 const (
-	// When timeOf looks up the time of a revision, it also caches the times of the timesAhead preceding revisions. A query runs from
-	// new to old, so it will probably need these next.
+	// timesAhead is how many older revisions' timestamps a query prefetches with each lookup. Queries run from new to old, so they
+	// probably need these next.
 	timesAhead = 1000
 	// maxTimes limits a query's cache of revision timestamps. timeOf empties the cache when it has more entries than this.
 	maxTimes = 32_000

@@ -9,20 +9,21 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// scanner reads the journal records of one [machine.Series], newest first. Its filter skips only whole blocks of a file, so it can also
-// return records that do not match. A record that spans several blocks is returned only once.
+// scanner reads the history records of one category ([machine.Series]), newest first and each only once.
+//
+// Callers must still test each record, because the scanner's filter only skips whole blocks of a file.
 type scanner struct {
 	ctx    context.Context
 	j      *Journal
 	filter *filter
 	// segments contains the segments that were not opened yet, oldest first.
 	segments []*segment
-	// below is an exclusive upper bound for the sequence numbers of the records that [scanner.next] can still return.
+	// The scanner returns only records whose sequence number is less than this.
 	below uint64
 
 	reader *reader
-	// indexed contains the numbers of the blocks that can contain the filter's key, according to the index of the current segment. It
-	// is nil if the filter does not select a single key, or if the segment has no index.
+	// indexed is the set of blocks in the current file that may contain the wanted key. It is nil if the file has no index, or if the
+	// query is not for a single key.
 	indexed map[int]bool
 	block   block
 	// at is the number of the current block in its segment.
@@ -127,8 +128,8 @@ func (s *scanner) nextSegment() (err error) {
 // errStop ends [scanner.changes] without an error.
 var errStop = errors.New("stop")
 
-// changes calls yield for the key changes in the current record that match the filter, in order from the given position. The callback
-// also receives the block that holds the change, and that block's number.
+// changes yields the matching key changes of the current record, in order, starting at the given position. Each comes with its block
+// and that block's number.
 func (s *scanner) changes(from int, yield func(b *block, i, position int, c *change) error) error {
 	table := s.reader.table
 	seq := s.record.Mark.Seq
@@ -166,9 +167,8 @@ func (s *scanner) changes(from int, yield func(b *block, i, position int, c *cha
 	return nil
 }
 
-// keyAt returns the changed key at the given position in the current record, or nil if there is none.
-//
-// A record can span several blocks. keyAt searches only the block b and its two neighbors. i is the block number of b.
+// keyAt returns the changed key at the given position in the current record, or nil. Pass a block of this record and the block's
+// number. Only that block and its two neighbors are searched.
 func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 	table, seq := s.reader.table, s.record.Mark.Seq
 	r := &b.records[seq-table[i].prev.Seq-1]

@@ -14,19 +14,20 @@ import (
 type Viewer struct {
 	// Author identifies who sent the query. It is needed to select only that caller's changes; see [kv.HistoryQuery.Own].
 	Author kv.Author
-	// Created is when the caller's access token was created, or 0. Earlier changes do not count as the caller's own. The journal may
-	// not reach back far enough to look this time up.
+	// Created is when the caller's access token was created, or 0. Earlier changes do not count as the caller's own.
+	//
+	// It is passed in because the journal may no longer contain the token's creation.
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
-	// Scope is used by queries that have no key range. Such a query reports a gap in the history only if the missing changes could
-	// affect keys in Scope.
+	// Scope selects the keys for which missing history is worth reporting. It applies only to queries without a key range.
 	Scope Scope
 	// Addresses is true if the caller may see the network addresses of the clients that made the changes.
 	Addresses bool
 }
 
-// names reports whether the author of a history record matches the name that a query searches for; see [kv.HistoryQuery.Author].
+// names reports whether a change was made by the user, token or address that a history query searches for; see
+// [kv.HistoryQuery.Author].
 func (v *Viewer) names(name string, a *kv.Author) bool {
 	addr, err := netip.ParseAddr(name)
 	isPermittedAddress := err == nil && v.Addresses
@@ -45,7 +46,7 @@ func (v *Viewer) names(name string, a *kv.Author) bool {
 	return false
 }
 
-// is reports whether the given author is the client that runs the history query; see [kv.HistoryQuery.Own].
+// is reports whether a change was made by the client that runs the history query; see [kv.HistoryQuery.Own].
 func (v *Viewer) is(a *kv.Author) bool {
 	own := &v.Author
 	sameIdentity := a.User == own.User && a.Name == own.Name
@@ -59,8 +60,8 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor returns the journal position at which the caller's name last changed hands, or zero. Older records under that name may
-// come from another user or token.
+// predecessor returns the journal position before which the caller's name may have belonged to another user or token. It returns zero
+// if there is none.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()

@@ -88,8 +88,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	}
 }
 
-// appendRecord appends the event e to the current history file. If omit is not 0, only the keys are written, and omit is the reason why
-// their values are left out.
+// appendRecord appends an event to the current history file. To write the keys without their values, pass the reason as the last
+// argument. Otherwise pass 0.
 func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompression bool, omit kv.Omission) (tooLarge bool) {
 	s := &j.series[e.Series]
 	h := j.position.History

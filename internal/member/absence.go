@@ -20,8 +20,8 @@ var ErrRemovedWhileAbsent = &kv.Error{
 	Message: "the cluster removed this member while it was absent; when it is opened again, it joins with a new member ID",
 }
 
-// absence measures how long this member has been without a leader. It also decides whether to rejoin after a removal: a member rejoins
-// only if it was removed for being offline.
+// absence measures how long this member has been without a leader. A removed member uses this to judge whether it was removed for being
+// offline, and so should rejoin.
 type absence struct {
 	node *Node
 

@@ -77,8 +77,7 @@ func (w wildcards) outdated() bool {
 // errNewAddrs makes Open start again.
 var errNewAddrs = errors.New("the addresses of this machine have changed")
 
-// whileCurrent runs f, and cancels it if the machine's network addresses change. It checks the addresses once per interval. If f fails
-// after such a cancellation, whileCurrent returns errNewAddrs.
+// whileCurrent runs f. If this host's network addresses change meanwhile, it cancels f and replaces its error with errNewAddrs.
 func (w wildcards) whileCurrent(ctx context.Context, interval time.Duration, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var checking sync.WaitGroup

@@ -72,8 +72,8 @@ func (n *Node) joinsDirectly(id memberfile.File) bool {
 	return rejoins || joinsListedPeers
 }
 
-// answerBootstraps makes this member tell bootstrapping processes that the cluster already exists. Such processes have started late or
-// have lost their disk. The returned loop searches for other clusters with the same name.
+// answerBootstraps makes this member answer "the cluster already exists" to processes that try to form it. The returned loop searches
+// for other clusters with the same name.
 func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(context.Context) error, err error) {
 	b, err := n.newBootstrapper(&bootstrapStore{node: n, file: id}, func(r bootstrap.Record) bootstrap.Record {
 		if r.Phase != bootstrap.Formed {

@@ -167,10 +167,11 @@ func (n *Node) endConflict(m kv.Member) {
 	})
 }
 
-// conflict describes the other clusters that conflict with this one, or returns "". A cluster conflicts if it has the same name and
-// secret, or if a disaster recovery has split it from this one. The boolean result is true if this member must reject writes.
+// conflict describes the clusters that conflict with this one, or returns "". It also reports whether this member must reject writes.
 func (n *Node) conflict() (reason string, reject bool) {
+	// One kind of conflict is a second cluster with the same name and secret.
 	reason, reject, _ = n.duplicates()
+	// A disaster recovery can also have split this cluster in two.
 	switch h := n.histories.Conflict(); {
 	case h == nil:
 		return reason, reject
@@ -181,10 +182,10 @@ func (n *Node) conflict() (reason string, reject bool) {
 	}
 }
 
-// duplicates describes the known duplicates of this cluster. A duplicate is another cluster with the same name and secret, or a running
-// copy of this member.
-//
-// The two flags say whether this member must reject writes, and whether a running copy is the only duplicate.
+// duplicates looks at the known clusters with this cluster's name and secret, including running copies of this member. It returns:
+//   - a description of them
+//   - whether this member must reject writes
+//   - whether the only one is a copy of this member
 func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -312,7 +313,8 @@ func (n *Node) saveMismatch() error {
 	reason, reject, _ := n.duplicates()
 	undecided := reason != "" && !n.cfg.KeepData
 	hasConflict := reject || undecided
-	// Do not record the conflict if Rejoin is already set. An ordinary restart would then discard the data.
+	// A recorded conflict lets the option Rejoin discard the data at the next start. If Rejoin is already set, do not record the
+	// conflict, or an ordinary restart would lose the data.
 	recordsConflict := hasConflict && !n.cfg.Rejoin
 	lostIndex := n.replica.Status().LostIndex
 	mismatch := recordsConflict || n.differs()
@@ -346,12 +348,12 @@ func (n *Node) searchConflict(ctx context.Context) error {
 	}
 }
 
-// checkCopy is called when discovery finds an announcement with this member's own ID. Either the announcement is old, or another
-// process runs on a copy of this member's data. checkCopy contacts the announced addresses, and records a conflict if another process
-// responds with this ID.
+// checkCopy records a conflict if another process runs on a copy of this member's data. Call it when discovery finds an announcement
+// with this member's own ID.
 func (n *Node) checkCopy(a discovery.Announcement) {
 	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
+	// The announcement may just be old, so check whether a process really responds.
 	for _, addr := range a.PeerAddrs {
 		b, err := n.identify(ctx, addr)
 		self := n.discovery.Self()

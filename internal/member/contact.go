@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// contactMessage carries a [contacts.Card] between two members. Requests and responses both have this type.
+// contactMessage carries a member's status ([contacts.Card]) to another member. Requests and responses both have this type.
 type contactMessage struct {
 	Card *contacts.Card `json:"contact"`
 	// Introduction contains the sender's peer addresses. It is set only if the sender runs with the option OperatorManaged. Such a
@@ -101,8 +101,8 @@ func (n *Node) contactLoop() func(context.Context) error {
 	}
 }
 
-// introduceRegularly sends this member's address to each peer that is reachable, but does not connect back. Such a peer may lack the
-// address, so it cannot answer Raft messages. Replication then stalls, and the peer can never learn the address from the log.
+// introduceRegularly sends this member's address to peers that do not seem to know it. They cannot learn it through Raft, because they
+// need it to answer Raft messages.
 func (n *Node) introduceRegularly(ctx context.Context) {
 	for {
 		select {
@@ -111,6 +111,7 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 		case <-wakeup.After(n.cfg.ElectionTimeout):
 		}
 		for _, p := range n.transport.Peers() {
+			// A peer that is reachable but does not connect back may lack the address.
 			if p.Connected && !p.Inbound {
 				own := &introduction{Cluster: n.machine.Cluster(), Member: n.id, PeerAddrs: n.listedAddrs(n.id), Removed: n.machine.RemovedIDs()}
 				_ = n.callPeer(ctx, p.Addr, contactMessage{Card: new(contacts.Card), Introduction: own}, new(contactMessage)) // the next round retries
@@ -125,8 +126,8 @@ func (n *Node) acceptIntroduction(from *introduction) {
 	if from.Cluster != n.machine.Cluster() {
 		return
 	}
-	// A sender that has missed a member's removal may belong to the cluster from before a disaster recovery. It could send a snapshot
-	// that overwrites the recovered data.
+	// Ignore a sender that does not know of all member removals. It may be left over from before a disaster recovery, and could
+	// overwrite the recovered data with its snapshot.
 	lacksRemoval := slices.ContainsFunc(n.machine.RemovedIDs(), isUnknown)
 	if lacksRemoval || n.machine.Removed(from.Member) {
 		return

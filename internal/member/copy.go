@@ -47,8 +47,8 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 // isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	if n.cfg.OperatorManaged {
-		// A member created by a disaster recovery must not count as an accidental copy. In this mode, peers do not report recoveries,
-		// so guess from the size: a recovery leaves only one member.
+		// Do not mistake a disaster recovery for an accidental copy. With OperatorManaged, peers do not report recoveries. So assume
+		// one if this is the only member, as it is after a recovery.
 		if len(n.machine.Members()) <= 1 {
 			return false
 		}

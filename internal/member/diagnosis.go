@@ -28,10 +28,10 @@ func (n *Node) newDoctor() *doctor.Doctor {
 // gossipAddrs retains the last gossip address of each member, because discovery forgets a process whose port is closed.
 type gossipAddrs struct{ byMember sync.Map }
 
-// of returns the gossip address of m, or "". It ignores a process that has the ID of m but none of its peer addresses, because that
-// process runs on a copy of the data directory.
+// of returns the gossip address of the member, or "".
 func (g *gossipAddrs) of(m kv.Member, discovered []discovery.Process) string {
 	for _, p := range discovered {
+		// Compare the addresses too, because a process that runs on a copy of the member's data has the same ID.
 		if kv.MemberID(p.ID) == m.ID && membership.SharesAddr(m, kv.Member{PeerAddrs: p.PeerAddrs}) {
 			g.byMember.Store(m.ID, p.GossipAddr)
 		}

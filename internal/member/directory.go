@@ -67,9 +67,9 @@ func (n *Node) corruptionError(err error) error {
 	return n.dataLossError(fmt.Errorf("%w; no file was changed", err))
 }
 
-// dataLossError gives err the code [kv.DataLoss], and adds advice for the operator. For a member with peers, the result wraps
-// a *damageError, because the peers may be able to replace the data.
+// dataLossError gives err the code [kv.DataLoss], and adds advice for the operator.
 func (n *Node) dataLossError(err error) error {
+	// A damageError tells the caller that the peers may be able to replace the data.
 	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
 		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",
 			&damageError{error: err})

@@ -37,7 +37,7 @@ func isOwnError(err error) bool {
 
 // mapReadError is like mapError, but for reads.
 func mapReadError(err error) error {
-	// Keep a [kv.Error] even after a timeout. Only a write must report "outcome unknown", because it may still take effect.
+	// Return an error of package kv unchanged, even after a timeout. Unlike a write, a read has no unknown outcome to report.
 	if isOwnError(err) {
 		return err
 	}

@@ -110,11 +110,12 @@ func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 }
 
 // announceFailedStart tells another member why this member cannot start, so that the cluster status shows the cause. Use it if this
-// member cannot read its own ID. It connects with a random ID, which is safe because it takes no part in Raft.
+// member cannot read its own ID.
 func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peerHandler) {
 	if !n.cfg.hasPeers() {
 		return
 	}
+	// A random ID is safe, because this process takes no part in Raft.
 	if err := n.startTransport(memberfile.File{ID: membership.RandomID()}, peers); err != nil {
 		return
 	}
@@ -175,12 +176,12 @@ func (n *Node) lastReadableCommit() *wal.Position {
 	return &last
 }
 
-// sendFailure tells a peer that this member has failed. It tries the peers in turn until one accepts or refuses the request, and
-// otherwise returns errNoAnswer. It starts with the peer that last contacted this member, because the local member list may be damaged.
+// sendFailure tells one peer that this member has failed. It returns errNoAnswer if no peer accepts or refuses the request in time.
 func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, healWait*n.cfg.ElectionTimeout+2*time.Second)
 	defer cancel()
 	for {
+		// Start with the peer that last contacted this member, because the local member list may be damaged.
 		callerAddrs := *cmp.Or(peers.callerAddrs.Load(), new([]string))
 		for _, addr := range slices.Concat(callerAddrs, n.configuredAddrs()) {
 			err = n.callPeer(ctx, addr, request, &response)

@@ -49,8 +49,8 @@ func (h hooks) CutLog(ctx context.Context) error {
 // advancePoll is how often AdvanceTo checks whether the overdue leases and keys have been deleted.
 const advancePoll = time.Millisecond
 
-// AdvanceTo implements [testhooks.MemberHooks]. It writes the new cluster time to the Raft log, so
-// that a later leader continues from this time.
+// AdvanceTo moves the cluster's clock forward; see [testhooks.MemberHooks]. It writes the new time to the Raft log, so that a later
+// leader continues from there.
 func (h hooks) AdvanceTo(ctx context.Context, ms int64) error {
 	for {
 		lead := h.replica.Leadership()

@@ -35,9 +35,10 @@ func (n *Node) saveStart(facts start.Facts) (memberfile.File, error) {
 	return f, memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, f)
 }
 
-// saveJoined writes member.json after the member has joined a cluster. It creates the Raft log first, so that a missing log always
-// means data loss. A voter that overlooked such a loss could vote twice in a term, or elect a leader that lacks an acknowledged write.
+// saveJoined writes member.json after the member has joined a cluster.
 func (n *Node) saveJoined(id memberfile.File) error {
+	// Create the Raft log first, so that a missing log always means data loss. A voter that overlooked a lost log could vote twice in a
+	// term, or elect a leader that lacks an acknowledged write.
 	log, err := n.openLog()
 	if err == nil {
 		err = log.Close()

@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clusterAuthor is recorded as the author of changes that a member makes automatically, rather than at a client's request.
+// clusterAuthor marks a change in the history as made by the cluster itself, rather than by a client.
 var clusterAuthor = kv.Author{Interface: kv.InterfaceCluster}
 
 func asCluster(ctx context.Context) context.Context { return kv.WithAuthor(ctx, clusterAuthor) }

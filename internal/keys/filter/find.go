@@ -27,9 +27,7 @@ type Result struct {
 	Hint string
 }
 
-// Find returns the keys in the range r that match f, all at one revision. r.Limit is the maximum
-// number of keys in the result. Find calls r.Reserve for each key that it adds to the result, with the
-// total size of the result. If ctx ends, Find stops before the next key.
+// Find returns up to r.Limit keys from the range r that match the filter. It reads all keys at the same revision.
 func Find(ctx context.Context, s kv.KV, r kv.Range, f *Filter) (Result, error) {
 	var out Result
 	limit := r.Limit

@@ -85,8 +85,8 @@ func normalize(v any) any {
 	return v
 }
 
-// normalize wraps the package-level function [normalize]. If v is a number, it charges the time for parsing v to the filter's budget,
-// because a filter expression can parse the same number many times.
+// normalize is like the function [normalize], but charges the work to the filter's time budget. One expression can parse the same long
+// number many times.
 func (r *run) normalize(v any) any {
 	if n, ok := v.(json.Number); ok {
 		r.spend(int64(len(n)) / 16)

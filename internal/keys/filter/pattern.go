@@ -85,8 +85,7 @@ func (c *compiler) pattern(pattern string) (_ *regexp.Regexp, instructions int, 
 	return re, instructions, err
 }
 
-// estimateInstructions returns an upper bound for the number of instructions in the compiled form of re. For a repetition such as
-// x{10}, it multiplies the size of x by the count. Go's parser limits this factor to 1,000, even for nested repetitions.
+// estimateInstructions returns an upper bound for the number of instructions in a compiled regular expression.
 func estimateInstructions(re *syntax.Regexp) int {
 	size := 0
 	for _, sub := range re.Sub {
@@ -98,6 +97,7 @@ func estimateInstructions(re *syntax.Regexp) int {
 	case syntax.OpConcat:
 		return size
 	case syntax.OpRepeat:
+		// Go's parser limits the repeat count to 1,000, even for nested repetitions taken together.
 		return (size + 1) * max(1, re.Min, re.Max)
 	}
 	return size + len(re.Sub) + 1

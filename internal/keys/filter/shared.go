@@ -12,12 +12,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Set compiles and shares filters. Watches with equal expressions use one [Filter], which evaluates
-// each revision of a key only once. To limit memory, all filters of a Set together decode at most
-// maxJSON bytes at a time. The zero value is an empty set. A Set is safe for concurrent use.
+// Set lets watches with the same expression share one [Filter], so that each change is evaluated only once. The zero value is an empty
+// set. A Set is safe for concurrent use.
 type Set struct {
-	mu       sync.Mutex
-	filters  map[string]weak.Pointer[Filter]
+	mu      sync.Mutex
+	filters map[string]weak.Pointer[Filter]
+	// To limit memory, all filters together decode at most maxJSON bytes at a time.
 	decoding *semaphore.Weighted
 }
 

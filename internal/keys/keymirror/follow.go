@@ -28,11 +28,12 @@ type Copy interface {
 	// Compare looks up k.Key in the local copy. It reports whether the key exists there, and whether it is the same as k. Comparing
 	// revisions is not enough, because another cluster can use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
-	// Apply applies events to the local copy. [Run] retries after a temporary error or an unavailable revision, and ends after any
-	// other error.
+	// Apply applies events to the local copy. An error ends [Run], unless it is temporary or reports an unavailable revision.
 	//
-	// The last argument is true if the events come from comparing all keys with the copy, rather than from a watch. b.More and
-	// [kv.Event.Match] are then set. An interrupted comparison starts over.
+	// The last argument says where the events come from:
+	//   - false: a watch.
+	//   - true: a comparison of all stored keys with the copy. These batches set b.More and [kv.Event.Match]. An interrupted comparison
+	//     starts over.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
 	// Listed is called each time [Run] has finished reading all keys. The local copy then equals the store at the revision rev.
 	Listed(rev kv.Revision) error
@@ -89,8 +90,7 @@ type follower struct {
 	complete bool        // false from the start of a listing until its successful end
 }
 
-// step makes one attempt to follow the keys. If the parameter list is true, it first reads all keys. It then watches the keys until the
-// watch ends, and returns the reason. The error is therefore never nil.
+// step optionally reads all keys, and then watches them. It returns the error that ended this attempt, never nil.
 func (f *follower) step(ctx context.Context, list bool) error {
 	if list {
 		if err := f.list(ctx); err != nil {

@@ -11,10 +11,10 @@ import (
 // because the remedy is the same: read the keys again.
 var ErrReplaced = &kv.Error{Code: kv.OutOfRange, Message: "the cluster was restored or created again", Err: kv.ErrCompacted}
 
-// CheckRevision returns [ErrReplaced] if the cluster's revision is lower than one that the caller saw earlier. Call it when a member
-// reports such a lower revision. It makes a linearizable read of the given key, to rule out that the member merely lags. The caller
-// needs read permission for this key.
+// CheckRevision returns [ErrReplaced] if the cluster's revision has dropped below one that the caller has seen. Pass any key that the
+// caller may read.
 func CheckRevision(ctx context.Context, s pager.Reader, key []byte, seen kv.Revision) error {
+	// A linearizable read rules out that the member merely lags.
 	res, err := s.Range(ctx, kv.Range{Key: key, CountOnly: true})
 	if err == nil && res.Revision < seen {
 		return kv.Errorf(kv.OutOfRange, "%w: its revision has decreased from %d to %d", ErrReplaced, seen, res.Revision)

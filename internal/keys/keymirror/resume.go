@@ -8,13 +8,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkHistory returns [ErrReplaced] if it finds that the cluster was restored from a backup. It reads the keys again at f.revision,
-// and compares them with the local copy. Checking only the cluster ID and the revision could miss a restore.
+// checkHistory returns [ErrReplaced] if it finds that the cluster was restored from a backup.
 func (f *follower) checkHistory(ctx context.Context) error {
 	unseen := 0
 	for range f.copy.Keys() {
 		unseen++
 	}
+	// The cluster ID and the revision do not always reveal a restore. So read the keys again at the revision of the local copy, and
+	// compare them.
 	r := kv.Range{Key: f.Watch.Key, End: f.Watch.End, Level: f.Level, Revision: f.revision}
 	for page, err := range pager.Pages(ctx, f.source, r) {
 		if errors.Is(err, kv.ErrFutureRevision) {

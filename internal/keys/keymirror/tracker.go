@@ -74,10 +74,7 @@ func (t *Tracker) SetChanged() {
 }
 
 // Read runs the callback with a snapshot of the latest revision. It then watches the keys that the callback has read, even if the
-// callback has failed.
-//
-// If the failure came from the store, Read starts no watches. Instead, it signals [Tracker.Changed] after a pause, so that the caller
-// tries again.
+// callback has rejected their values.
 func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	select {
 	case <-t.changed:
@@ -87,6 +84,7 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	err := t.review(s, read(s))
 	s.failed = s.failed || errors.Is(err, retry.ErrOtherCluster)
 	if err != nil && (s.failed || len(s.denied) > 0) {
+		// The store has failed or denied a read. Instead of starting watches, tell the caller to try again after a pause.
 		t.cancelRepeat()
 		t.again = time.AfterFunc(failurePause, t.SetChanged)
 		return err
@@ -107,12 +105,12 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	return err
 }
 
-// follow watches the key range sp until ctx ends, and calls t.SetChanged after each change. It also calls t.SetChanged when it starts,
-// because keys may have changed between [Tracker.Read] and the start of the watch.
+// follow watches a key range until ctx ends, and calls t.SetChanged after each change.
 func (t *Tracker) follow(ctx context.Context, sp span) {
 	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
 	r.Watch.Key, r.Watch.End = keys.Key, keys.End
 	r.Watch.PrevKV = sp.prefix // concernsReader needs the previous lease to recognize a deleted lock
+	// Run also signals a change when it starts. This covers changes between Tracker.Read and the start of the watch.
 	for t.review(nil, Run(ctx, t.source, r, notifier(t.SetChanged))) != nil {
 		t.SetChanged() // the next read reports the error
 		retry.Sleep(ctx, failurePause)
@@ -257,8 +255,7 @@ func (s *Snapshot) add(sp span, keys []kv.KeyValue) {
 	}
 }
 
-// within returns the elements of keys that s covers: the key s.key, or all keys with this prefix if s.prefix is true. keys must be
-// sorted.
+// within returns those of the given keys that lie in the span. The keys must be sorted.
 func (s span) within(keys []kv.KeyValue) []kv.KeyValue {
 	first, _ := slices.BinarySearchFunc(keys, s.key, func(k kv.KeyValue, key string) int { return strings.Compare(string(k.Key), key) })
 	end := first

@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Origin identifies the cluster that has served a sequence of reads. A revision alone does not identify a state,
-// because a cluster that was created again uses the same revisions for other keys. The reads must not be concurrent.
+// Origin remembers which cluster has served a sequence of reads. Revisions cannot show this, because a recreated cluster reuses
+// revision numbers. The reads must not be concurrent.
 type Origin struct {
 	cluster  kv.ClusterID
 	revision kv.Revision // the highest current revision in a linearizable response

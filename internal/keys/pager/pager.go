@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// MaxBytes limits the size of a page of keys. Only a page with a single key may be larger. An embedded member enforces the limit before
-// it copies the keys. A network client can only estimate how many keys fit, from the size of the previous page.
+// MaxBytes limits the size of a page of keys, unless the page has only one key. Over the network the limit is approximate, because the
+// client has to guess how many keys fit.
 const MaxBytes = 1 << 20
 
 const (
@@ -126,12 +126,12 @@ func (p *Pager) read(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	}
 }
 
-// nextLimit returns the number of keys to request for the next page: as many as fill three quarters of [MaxBytes], if they have the same
-// average size as the keys of the given page.
+// nextLimit returns how many keys to request after the given page.
 func nextLimit(page []kv.KeyValue) int64 {
 	n, size := int64(len(page)), int64(0)
 	for i := range page {
 		size += int64(len(page[i].Key)+len(page[i].Value)) + keyOverhead
 	}
+	// Aim for three quarters of MaxBytes, assuming that the average size of a key stays the same.
 	return max(1, min(n*(MaxBytes*3/4)/size, max(factor*n, firstKeys), maxKeys))
 }

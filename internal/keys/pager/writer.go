@@ -23,10 +23,9 @@ func NewWriter(s kv.KV) *Writer {
 	return w
 }
 
-// Txn executes one transaction of a large change that needs several. The history shows them as one change, because each later
-// transaction stores the first one's revision in [kv.Author.Continues]. Concurrent calls run one at a time until that revision is
-// known.
+// Txn executes one of the transactions that make up a large change.
 func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	// Concurrent calls wait here until the revision of the first write is known.
 	first := <-w.first
 	if first != 0 {
 		w.first <- first
@@ -34,6 +33,7 @@ func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		if known := kv.AuthorOf(ctx); known != nil {
 			author = *known
 		}
+		// Refer to the first transaction, so that the history shows all of them as one change.
 		author.Continues = first
 		return w.store.Txn(kv.WithAuthor(ctx, author), t)
 	}

@@ -90,12 +90,11 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	return r.registry.ReportReader(ctx, state)
 }
 
-// Close stops the Reporter, and deletes the application's configuration status from the cluster.
-//
-// Set failed if the application exits with an error. A status that reports a rejected configuration is then not deleted, and stays
-// visible until it expires.
+// Close stops the Reporter, and deletes the application's configuration status from the cluster. Pass true if the application exits
+// with an error.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
+		// If the application fails after rejecting a configuration, keep its status visible until it expires.
 		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })
 		r.stop()
 		r.running.Wait()

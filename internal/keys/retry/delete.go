@@ -7,10 +7,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DeleteCurrent executes deletions in such a way that a delayed duplicate request cannot delete a newer value. It first reads the given
-// key. It then deletes only if nobody has written that key since the read.
+// DeleteCurrent executes the deletions unless someone writes the given key in the meantime. This keeps a delayed duplicate of the
+// request from deleting a newer value.
 //
-// If the caller has no permission to read the key, the deletions are unconditional.
+// The protection needs permission to read the key. Without it, the deletions are unconditional.
 func DeleteCurrent(ctx context.Context, s kv.KV, key []byte, deletions []kv.Op) (kv.TxnResult, error) {
 	t := kv.Txn{Success: deletions}
 	found, err := s.Range(ctx, kv.Range{Key: key, KeysOnly: true})

@@ -72,10 +72,10 @@ type Backoff struct {
 	limit time.Duration // of the previous pause
 }
 
-// Wait pauses before the next attempt. The maximum length of the pause grows with each call. The actual length is random, between half of
-// that maximum and the maximum, so that clients that failed together do not retry together. Wait returns false if ctx ends earlier.
+// Wait pauses before the next attempt, with exponential backoff. It returns false if ctx ends first.
 func (b *Backoff) Wait(ctx context.Context) bool {
 	b.limit = backoff.Next(b.limit, cmp.Or(b.First, 50*time.Millisecond), cmp.Or(b.Max, 2*time.Second))
+	// Add jitter, so that clients that failed together do not retry together.
 	return Sleep(ctx, b.limit/2+rand.N(b.limit/2+1))
 }
 

@@ -1,8 +1,7 @@
 // Package schemaplan validates bulk changes, such as an undo or an import, against schemas.
 //
-// A bulk change can be valid although its single writes are not. For example, a schema makes "db" optional, but requires "db/host" if
-// "db" exists. Deleting all of "db" is valid, but a member would reject the deletion of "db/host". This package exempts such deletions
-// from the member's check.
+// Members check each write on its own, which can be too strict. For example, deleting the required key "db/host" is invalid alone, but
+// fine if the whole optional subtree "db/" is deleted. This package lets such deletions bypass the check.
 package schemaplan
 
 import (
@@ -22,10 +21,7 @@ type Exempt map[string]bool
 // State reports whether any key k with key <= k < end exists after the planned writes.
 type State func(key, end []byte) (bool, error)
 
-// Check returns the schema violations that one batch of a bulk change would cause. The last argument is the state after the whole
-// change.
-//
-// Some deletions are valid only as part of the whole change. Check adds their keys to e instead of reporting them.
+// Check returns the schema violations that one batch of a bulk change would cause. The last argument is the state after all batches.
 func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
 	schemas := schemasOf(s)
 	if schemas == nil {
@@ -51,6 +47,7 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 				// If the key has no optional parent, it may still be deleted together with all keys under the schema's prefix.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
+			// If the final state is valid without the deleted key, exempt the deletion instead of reporting it.
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
 				return nil, err
 			}
@@ -62,8 +59,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether the state s is still valid without a required key. The last argument is a prefix whose keys may all be
-// missing together.
+// doesWithout reports whether a key that the schema normally requires may be missing from this state. The last argument is the prefix
+// of an optional subtree, which may be missing as a whole.
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)
@@ -87,11 +84,11 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	return ok && failure == nil, failure
 }
 
-// Apply rewrites the deletions of the keys in e, so that no schema rejects them. Members do not check range deletions against schemas.
-// So each deletion becomes a range deletion that covers only its one key.
+// Apply rewrites the deletions of the exempt keys, so that they bypass schema checks.
 func (e Exempt) Apply(writes []kv.Op) {
 	for i := range writes {
 		if op := &writes[i]; e[string(op.Key)] {
+			// Members do not check range deletions against schemas. So delete a range that contains only this key.
 			op.End = append(bytes.Clone(op.Key), 0)
 		}
 	}

@@ -47,8 +47,10 @@ type Handle struct {
 	source Source
 }
 
-// NewHandle returns a Handle with which [Find] gets from a store (owner) to the cluster member behind it (source). The store must be a
-// pointer, embed the Handle, and pass keys and values to the member unchanged.
+// NewHandle returns a Handle that lets [Find] reach the cluster member behind a store. The store must:
+//   - be a pointer
+//   - embed the Handle
+//   - pass keys and values to the member unchanged
 func NewHandle(owner kv.Store, source Source) Handle { return Handle{owner: owner, source: source} }
 
 func (h Handle) wiringHandle() Handle { return h }

@@ -13,10 +13,11 @@ import (
 // name.
 const Prefix = kv.ReservedPrefix + "apply/"
 
-// Scopes returns the prefixes under which 'concord apply' may have recorded that it manages a key. For "a/b/c", these are [Prefix],
-// Prefix+"a/" and Prefix+"a/b/". The longer ones are for callers that lack permission to read all of Prefix.
+// Scopes returns the prefixes to search to find out whether 'concord apply' manages a key. For "a/b/c", these are [Prefix], Prefix+"a/"
+// and Prefix+"a/b/".
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
+	// Add narrower prefixes for callers that may not read all of Prefix.
 	for i := range len(key) {
 		if key[i] == '/' && len(scopes) < 8 {
 			scopes = append(scopes, Prefix+key[:i+1])

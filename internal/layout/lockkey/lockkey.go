@@ -11,14 +11,15 @@ import (
 // LastRun is appended to the name of a lock to form the key in which 'concord lock --once-per' records its last run.
 const LastRun = ".once-per"
 
-// Name returns NAME if key has the form NAME/LEASE, where LEASE is the ID of the key's own lease. Because of this rule, a key of
-// the lock "a/b" is not mistaken for a key of the lock "a". Go clients write the ID in hexadecimal, and npm's etcd3 in decimal.
+// Name returns the name of the lock to which a key belongs. A lock key has the form NAME/LEASE, where LEASE is the ID of the key's own
+// lease. NAME may contain slashes.
 func Name(key []byte, lease kv.LeaseID) (name string, ok bool) {
 	i := bytes.LastIndexByte(key, '/')
 	if i < 1 || lease == 0 {
 		return "", false
 	}
 	last := string(key[i+1:])
+	// Go clients write the ID in hexadecimal, and npm's etcd3 in decimal.
 	for _, base := range []int{16, 10} {
 		if id, err := strconv.ParseUint(last, base, 64); err == nil && kv.LeaseID(id) == lease {
 			return string(key[:i]), true

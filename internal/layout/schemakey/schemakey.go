@@ -58,8 +58,8 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits checks the limits that a schema in strict mode places on the keys under its prefix. Pass all keys, including those of
-// locks and jobs.
+// CheckLimits checks the extra limits of a schema with the mode "strict": its prefix must stay small, and configuration keys must not
+// expire. Pass all keys under the prefix, including those of locks and jobs.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {

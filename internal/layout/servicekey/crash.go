@@ -42,11 +42,11 @@ func (c CrashValue) shortened() CrashValue {
 	return c
 }
 
-// Record returns a transaction that records the crash c of the service instance r. The transaction does nothing if the instance has
-// registered again. It also does nothing for a disabled instance, which is expected to stop.
+// Record returns a transaction that records this crash of a service instance.
 func (c CrashValue) Record(r Ref) kv.Txn {
 	value, _ := json.Marshal(c.shortened()) // never fails for a valid instance
 	return kv.Txn{
+		// Do nothing if the instance has already registered again, or if it is disabled and thus expected to stop.
 		Compare: []kv.Compare{{Key: r.InstanceKey(), Target: kv.CompareCreate}, {Key: r.MaintenanceKey(), Target: kv.CompareCreate}},
 		Success: []kv.Op{{Kind: kv.OpPut, Key: r.CrashKey(), Value: value, TTL: CrashTTL}},
 	}

@@ -36,8 +36,8 @@ const (
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
-	// These suffixes end with "/health" so that clients of Concord's first release ignore the keys. Such a client takes
-	// "web1/crash/health" for the health of a service instance "web1/crash", which does not exist.
+	// These suffixes end with "/health" so that clients of Concord's first release ignore the keys. To those clients,
+	// "web1/crash/health" looks like the health of an unregistered instance "web1/crash".
 	maintenanceSuffix = "/maintenance" + healthSuffix
 	crashSuffix       = "/crash" + healthSuffix
 	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.
@@ -115,8 +115,8 @@ func parseRef(text string) Ref {
 	return unescape(name, id)
 }
 
-// unescape decodes an instance ID from a key, where "%2F" stands for a slash. A literal slash deliberately gives an invalid ID.
-// Otherwise the keys "a/b" and "a%2Fb" would name the same instance.
+// unescape decodes an instance ID from a key, where "%2F" stands for a slash.
 func unescape(name, id string) Ref {
+	// Make an ID with a literal slash invalid. Otherwise the keys "a/b" and "a%2Fb" would name the same instance.
 	return Ref{name, strings.ReplaceAll(strings.ReplaceAll(id, "/", "%2f"), escapedSlash, "/")}
 }

@@ -56,13 +56,12 @@ func WithToken(ctx context.Context, secret string) context.Context {
 }
 
 // Caller identifies the client of the request in ctx. It returns nil for a request from the application that embeds this member.
-//
-// The access token is looked up even if authentication seems to be off, because this member's state may be outdated.
 func (a *Access) Caller(ctx context.Context) *kv.Caller {
 	c := kv.CallerOf(ctx)
 	switch {
 	case c == nil:
 	case c.Token == kv.NoTokenMark:
+		// Look up the token even if authentication seems to be off, because this member's state may be outdated.
 		return a.tokenCaller(ctx, c)
 	case Expired(a.host.Machine, c.Token): // a stream identifies its caller only once, and the token can expire later
 		return &kv.Caller{User: c.User, Token: kv.NoTokenMark}
@@ -87,9 +86,10 @@ func (a *Access) usesToken(ctx context.Context, id kv.TokenID) bool {
 	return c != nil && c.Token == id.Mark()
 }
 
-// Authorize implements [kv.Authorizer]. Cluster management and backups need up-to-date permissions, so for these rights it first waits
-// for this member to catch up. After one election timeout, it falls back to the local permissions. Backups thus remain possible without
-// a quorum.
+// Authorize implements [kv.Authorizer].
+//
+// For cluster management and backups, it first waits until this member has the latest permissions. It stops waiting after one election
+// timeout, so that backups work without a quorum.
 func (a *Access) Authorize(ctx context.Context, r kv.Right) error {
 	err := a.CheckRight(ctx, r)
 	if err != nil {

@@ -21,8 +21,8 @@ func Expired(m *machine.Machine, mark uint64) bool {
 // clock differences would change the reported expiry at each request.
 const ignoredDowntime = 10 * time.Second
 
-// withRealExpiry corrects the field Expires of each token to match the token's wall-clock deadline. Expires is in cluster time, which
-// stops while the cluster is down. Without the correction, Expires can be too late by the length of the downtime.
+// withRealExpiry corrects each token's Expires field to match its wall-clock deadline. The two drift apart during an outage, because
+// Expires uses a clock that stops while the cluster is down.
 func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.AccessToken {
 	for i := range tokens {
 		deadline := t.Deadline(tokens[i].ID.Mark())
@@ -48,11 +48,11 @@ func (a *Access) ExpiredTokens(ctx context.Context) ([]auth.ExpiredToken, error)
 	return slices.DeleteFunc(slices.Clone(t.ExpiredTokens()), isOld), nil
 }
 
-// findCaller returns the owner of a token, and whether the token should be renewed. It rejects a login token that has expired according
-// to the local wall clock, even if the state machine still accepts it.
+// findCaller returns the owner of a token, and whether the token should be renewed.
 func (a *Access) findCaller(id kv.TokenID) (c kv.Caller, renew, ok bool) {
 	now := time.Now()
 	c, renew, ok = a.host.Machine.TokenCaller(id, auth.Hour(now))
+	// Check the wall clock too. The state machine can expire a login too late, because its clock stops while the cluster is down.
 	if login := a.host.Machine.LoginToken(c.Token); login != nil && login.WallDeadline != 0 {
 		left := login.WallDeadline - now.UnixMilli()
 		renew = renew || left < int64(login.TTL)/2

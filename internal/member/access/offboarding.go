@@ -15,14 +15,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Offboard ends the access of a user, token or machine by revoking its credentials; see [wiring.Access]. A credential can be used to
-// create new ones while Offboard runs. Offboard therefore searches again after each round of revocations.
+// Offboard ends the access of a user, token or host by revoking its credentials; see [wiring.Access].
 func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiring.OffboardingStep, _ error) {
 	const maxRounds, parallel = 10, 64
 	if time.Until(r.KeepBefore) > time.Minute { // clocks differ
 		return nil, kv.Errorf(kv.InvalidArgument, "the time up to which credentials are kept is in the future; nothing was changed")
 	}
 	o := &auth.Offboarding{Who: r.Who, Keep: r.Keep}
+	// Until it is revoked, a credential can be used to create new ones. So repeat until nothing is left to revoke.
 	for round := range maxRounds {
 		outcome := "nothing was changed"
 		if round > 0 {
@@ -54,8 +54,8 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", r.Who)
 }
 
-// planOffboarding returns the next steps for revoking someone's credentials. Offboard calls it repeatedly. The string "outcome" is
-// added to error messages, to tell the user whether earlier steps have changed anything.
+// planOffboarding returns the next steps for revoking someone's credentials. The last argument is a note for error messages, such as
+// "nothing was changed".
 func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wiring.Offboarding, outcome string) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
 		o.Caller = s

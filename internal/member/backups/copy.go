@@ -18,15 +18,15 @@ import (
 // The Paused field cannot be used for this, because no Raft command sets it.
 const copyMarker = "copy."
 
-// schedule returns the backup schedule from this member's state. If this cluster runs on a copy of another cluster's data, the result
-// is marked as paused. This applies even before [Host.PauseCopy] has stored the pause.
+// schedule returns the backup schedule from this member's state.
 func (h *Host) schedule() kv.StoredBackupSchedule {
-	// Call IsNewCopy first, because it turns false once a paused schedule is stored. In the other order, a clone could read the
-	// unpaused schedule, then get false, and write backups.
+	// Call IsNewCopy before reading the schedule. It turns false as soon as the pause is stored. In the other order, a pause stored
+	// between the two calls would be missed, and a cloned cluster would write backups.
 	isNewCopy := h.IsNewCopy()
 	s := h.Machine.BackupSchedule()
 	marker, isMarked := strings.CutPrefix(s.Marker, copyMarker)
 	s.Marker = marker
+	// A cloned cluster counts as paused from the start, even before PauseCopy has stored the pause.
 	s.Paused = s.Paused || isMarked || isNewCopy
 	return s
 }

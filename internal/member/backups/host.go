@@ -96,9 +96,9 @@ func (h *Host) Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error) {
 	return h.Log.Entries(lo, hi, maxBytes)
 }
 
-// SendTo writes a snapshot file to w. It aborts if the disk is full and the member has deleted that file in the meantime, because a
-// deleted file still occupies disk space while it is open.
+// SendTo writes a snapshot file to w.
 func (h *Host) SendTo(index uint64, w io.Writer) error {
+	// A deleted file occupies disk space for as long as it is open. So abort if the snapshot gets deleted while the disk is full.
 	return h.Snapshots.SendTo(index, snapshotReleaser{host: h, index: index, w: w})
 }
 
@@ -118,13 +118,14 @@ func (r snapshotReleaser) Write(b []byte) (int, error) {
 
 // CheckSpace returns an error if the backup directory dir shares a disk with the member's data, and that disk is nearly full.
 func (h *Host) CheckSpace(dir string) error {
-	// Assume that dir and the data directory share a disk if their free space differs by at most maxDifference. This tolerance covers
-	// writes between the two measurements. Device numbers are no help, because subvolumes of one disk have different numbers.
+	// Two directories count as being on the same disk if they have about the same free space. Comparing device numbers would not work,
+	// because each subvolume of a disk has its own.
 	const maxDifference, margin = 16 << 20, 64 << 20
 	own := stats.DiskFree(h.Dir)
 	other := stats.DiskFree(dir)
 	needed := h.DiskReserve() + margin
 	lacksSpace := own >= 0 && own < needed
+	// Allow for writes between the two measurements.
 	onSameDisk := max(own-other, other-own) <= maxDifference
 	if !lacksSpace || !onSameDisk {
 		return nil

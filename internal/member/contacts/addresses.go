@@ -35,10 +35,10 @@ type Network struct {
 	Provisional []netip.AddrPort
 }
 
-// MachineNetwork returns the [Network] of this machine for a member whose peer listener has the address listen. It returns nil
-// unless listen is a wildcard address, because a listener that is bound to one IP address cannot follow a change of the
-// machine's address.
+// MachineNetwork returns a [Network] with which a member can follow changes of its host's IP address, or nil. Pass the address of the
+// peer listener.
 func MachineNetwork(listen net.Addr, provisional []netip.AddrPort) *Network {
+	// A listener that is bound to one IP address cannot follow a change.
 	if tcp, ok := listen.(*net.TCPAddr); !ok || !tcp.IP.IsUnspecified() {
 		return nil
 	}
@@ -192,9 +192,7 @@ func (a *Addresses) learn(own, other *Card) {
 	}
 }
 
-// followMachine updates this member's addresses after the machine's IP address has changed. It replaces only two kinds: IP addresses
-// that the machine had at startup and has lost, and temporary loopback addresses ([Network.Provisional]). Host names, and addresses of
-// a NAT or load balancer, stay unchanged.
+// followMachine updates this member's addresses after the host's IP address has changed.
 func (a *Addresses) followMachine(members []kv.Member) {
 	if a.network == nil {
 		return
@@ -203,6 +201,7 @@ func (a *Addresses) followMachine(members []kv.Member) {
 	replace := func(configured, current []string) (next []string) {
 		for _, addr := range configured {
 			old, err := netip.ParseAddrPort(addr)
+			// Host names and the addresses of a NAT or load balancer were never local IPs, so they stay unchanged.
 			wasLocal := err == nil && slices.Contains(a.local, old.Addr())
 			isLost := wasLocal && !slices.Contains(ips, old.Addr())
 			if isLost || slices.Contains(a.network.Provisional, old) {

@@ -62,7 +62,7 @@ type Host struct {
 	Histories *Histories
 	// Interval is the shortest time between two calls of [Exchange.Round]. It equals the election timeout.
 	Interval time.Duration
-	// Call sends this member's [Card] to the process at addr, and returns the Card with which that process responds.
+	// Call sends this member's status message to the process at addr, and returns the status of that process.
 	Call func(ctx context.Context, addr string, own *Card) (*Card, error)
 	// PeerAddrs returns all known addresses of a member.
 	PeerAddrs func(kv.Member) []string
@@ -77,7 +77,7 @@ type Host struct {
 // slowRounds * [Host.Interval] is the longest time between two calls of [Exchange.Round].
 const slowRounds = 5
 
-// Exchange sends this member's [Card] to other members, and receives theirs. All methods are safe for concurrent use.
+// Exchange trades status messages ([Card]) with other members. All methods are safe for concurrent use.
 type Exchange struct {
 	host    Host
 	process uint64

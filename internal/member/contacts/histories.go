@@ -56,8 +56,8 @@ type Conflict struct {
 	Reject bool
 	// BothRecovered is true if this cluster and a conflicting one were created by separate disaster recoveries.
 	BothRecovered bool
-	// KeepIgnored is true if [HistoriesConfig.Keep] is set, but has no effect. That option resolves a conflict between two clusters in
-	// favor of this member's data. It works only if the operator sets it after the conflict was detected.
+	// KeepIgnored is true if the operator's option to keep this member's data ([HistoriesConfig.Keep]) has no effect, because it was
+	// set before the conflict was detected.
 	KeepIgnored bool
 }
 
@@ -149,8 +149,8 @@ func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// The member that ran the last disaster recovery must know of it. A sender that has its ID but does not know is an outdated
-	// process.
+	// The sender claims to be the member that ran the last disaster recovery, but does not know of that recovery. So it must be running
+	// on old data.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
@@ -201,8 +201,8 @@ func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
 	return differs, mine, theirs
 }
 
-// observe compares this member's self-description (own) with that of another process (c). It records whether both are in the same
-// cluster, or whether a disaster recovery has separated them.
+// observe compares this member's status message with one from another process. It records whether both are in the same cluster, or
+// whether a disaster recovery has separated them.
 func (h *Histories) observe(own, c *Card) relation {
 	r, mine, theirs := compare(own, c)
 	h.mu.Lock()
@@ -260,7 +260,8 @@ func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
 	if len(h.others) < count {
-		// Give up the remaining members too. A member whose host was destroyed would otherwise keep the conflict open forever.
+		// Treat the rest of the conflicting cluster as abandoned. Otherwise, one of its members that never comes back would keep the
+		// conflict open forever.
 		h.abandon(time.Now())
 	}
 }
@@ -273,8 +274,7 @@ func (h *Histories) abandon(decided time.Time) {
 	}
 }
 
-// describe fills in part of c, the status message that this member sends to its peers. It adds the past disaster recoveries, and the
-// known conflicts with other clusters.
+// describe adds the past disaster recoveries and the known conflicts with other clusters to an outgoing status message.
 func (h *Histories) describe(c *Card) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -338,12 +338,11 @@ func (h *Histories) endRound(began time.Time) {
 	h.update()
 }
 
-// stopsWrites reports whether the peer o is evidence of a split brain: it was left out of a disaster recovery, and has reported its own
-// leader. This member must then reject writes.
+// stopsWrites reports whether this member must reject writes because of a split brain. The evidence is a peer that was left out of a
+// disaster recovery, but has had a leader of its own.
 func stopsWrites(o memberfile.Other) bool { return o.Older && o.HadLeader }
 
-// update recomputes whether another cluster conflicts with this one; see [Histories.Conflict]. It also saves h.recoveries and the list
-// of conflicting members to disk, if they have changed. mu must be held.
+// update recomputes whether another cluster conflicts with this one, and saves any change to disk. mu must be held.
 func (h *Histories) update() {
 	var next *Conflict
 	if all := h.allOthers(); len(all) > 0 {
@@ -355,8 +354,8 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// Rejoin and Keep may resolve a conflict only if the operator sets them in response to it. An option that is already set could be a
-	// leftover, and must not decide which data survives.
+	// The options Rejoin and Keep decide which data survives a conflict. Ignore them if they were set before the conflict was found,
+	// because they may be leftovers.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

@@ -167,13 +167,13 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 	all.Files = append(all.Files, r.Files...)
 }
 
-// inRetrospect returns the description and the advice for a problem that has ended. For a member outage, it uses the details recorded
-// when the outage began. The latest details would only describe how the member came back.
+// inRetrospect returns the description and the advice for a problem that has ended.
 func (e *episode) inRetrospect() (problem, next string) {
 	if e.Kind != "member_down" {
 		return e.Problem, cmp.Or(e.FirstNext, e.Next)
 	}
 	problem = e.Problem
+	// Use the details from the start of the outage. The latest ones only describe how the member came back.
 	if _, evidence, found := strings.Cut(e.FirstProblem, " ("); found {
 		problem = e.Subject + " has not responded (" + evidence
 	}

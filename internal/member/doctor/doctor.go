@@ -145,9 +145,6 @@ func (d *Doctor) found(examination string) []kv.Finding {
 }
 
 // AddReport adds the detected problems with ports and certificates to the status report r.
-//
-// A lack of CPU time makes the disk look slow. So if the process lacks CPU time, AddReport replaces a disk latency warning in r by a
-// CPU warning.
 func (d *Doctor) AddReport(r *kv.MemberReport) {
 	r.Findings = slices.Clone(d.found("ports"))
 	for _, f := range d.found("own") {
@@ -155,6 +152,7 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 			r.Findings = append(r.Findings, f)
 		}
 	}
+	// A lack of CPU time makes the disk look slow. In that case, warn about the CPU instead of the disk.
 	i := slices.IndexFunc(r.Wrong, func(c kv.Condition) bool { return c.Name == "disk_latency" })
 	if cpu, lacks := d.lackOfCPU(); lacks && i >= 0 {
 		r.Wrong[i] = cpu
@@ -185,17 +183,17 @@ func (s *streaks) confirmed(found []kv.Finding) []kv.Finding {
 
 func (d *Doctor) leads() bool { return d.host.Reports.Status().Role == kv.LeaderRole }
 
-// clusterExamination returns a check that looks for problems in the status reports of all members. While all members are
-// healthy, the check requests the reports only rarely. It runs only on the leader, because a follower that cannot reach other
-// members could itself be partitioned.
+// clusterExamination returns a check that looks for problems in the status reports of all members.
 func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	var seen streaks
 	last := time.Now()
 	return func(ctx context.Context) []kv.Finding {
+		// Only the leader checks. A follower that cannot reach other members could itself be partitioned.
 		if !d.leads() {
 			seen = nil
 			return nil
 		}
+		// Request the reports only rarely while all members are healthy.
 		wasHealthyRecently := len(seen) == 0 && time.Since(last) < wiring.Linger/2
 		if wasHealthyRecently && d.host.Reports.AllWork() {
 			return nil

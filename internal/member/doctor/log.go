@@ -73,8 +73,8 @@ func (r *Record) nameOf(id string) string {
 	return r.names[id]
 }
 
-// setMembers copies the member names, for use in the log messages that r records. The member list cannot be read while logging, because
-// the code that logs may hold the list's lock. setMembers also replaces member IDs by names in the events recorded so far.
+// setMembers gives the Record its own copy of the member names. Reading the real member list while logging could deadlock, because the
+// code that logs may hold the list's lock.
 func (r *Record) setMembers(members []kv.Member) {
 	names := map[string]string{}
 	var pairs []string
@@ -87,6 +87,7 @@ func (r *Record) setMembers(members []kv.Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !maps.Equal(names, r.names) {
+		// Also replace member IDs by names in the events recorded so far.
 		replacer := strings.NewReplacer(pairs...)
 		for i := range r.history.Events {
 			r.history.Events[i].Text = replacer.Replace(r.history.Events[i].Text)

@@ -78,8 +78,7 @@ func (e *ownExamination) checkDisk() {
 	}
 }
 
-// checkLinks reports the peers with a long round-trip time. If this process lacks CPU time, checkLinks reports that instead of
-// a slow network, because the measured time then includes waiting for the CPU.
+// checkLinks reports the peers with a long round-trip time.
 func (e *ownExamination) checkLinks(peers []kv.PeerReport) {
 	h := &e.host
 	cpu, lacksCPU := e.lackOfCPU()
@@ -88,6 +87,7 @@ func (e *ownExamination) checkLinks(peers []kv.PeerReport) {
 		if !isSlow {
 			continue
 		}
+		// Do not blame the network if the measured time includes waiting for the CPU.
 		if lacksCPU {
 			e.add(cpu.Name, h.Name, cpu.Next, "%s: %s", h.Name, cpu.Reason)
 		} else {

@@ -106,8 +106,7 @@ func appendBounded[T any](all []T, limit int, more ...T) []T {
 	return slices.Delete(all, 0, max(0, len(all)-limit))
 }
 
-// addEvent records an event. Pass true as the last argument for a message that can repeat often. Only a few recent events with that
-// message are then kept. Otherwise, a flood of warnings could push out the event that shows their cause.
+// addEvent records an event. Pass true for a message that can repeat often.
 func (r *Record) addEvent(message, details string, repeats bool) {
 	const recent, kept = 30, 5
 	now := r.lock()
@@ -121,6 +120,7 @@ func (r *Record) addEvent(message, details string, repeats bool) {
 			last = i
 		}
 	}
+	// Keep only a few repetitions, so that a flood of warnings cannot push out the event that shows their cause.
 	if count >= kept {
 		events = slices.Delete(events, last, last+1)
 	}
@@ -176,8 +176,7 @@ func (r *Record) setCurrent(current []kv.Finding) {
 	r.history.Findings = all
 }
 
-// makeRoom makes space in the list for a new problem, and reports success. If necessary, it removes one resolved problem. Each kind of
-// problem is limited to maxPerKind entries, so that a frequent kind cannot fill the list.
+// makeRoom makes space for a new problem, if necessary by removing a resolved one. It reports whether there is space.
 func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	count := 0
 	for _, f := range all {
@@ -185,6 +184,7 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 			count++
 		}
 	}
+	// The limit per kind keeps one frequent kind of problem from filling the list.
 	if count < maxPerKind && len(all) < maxFindings {
 		return all, true
 	}
@@ -202,12 +202,12 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 // shorter period. This reveals repeated problems, such as a crash loop.
 const recurrence = 10 * time.Minute
 
-// since returns a copy of the events, slow requests and problems that are at most d old. Problems that still exist are always included.
-// Items dated in the future are omitted; they come from an earlier run with a wrong clock.
+// since returns a copy of the events, slow requests and problems of the given recent period. Ongoing problems are always included.
 func (r *Record) since(d time.Duration) (h history) {
 	now := r.lock()
 	defer r.mu.Unlock()
 	within := func(d time.Duration, t int64) bool {
+		// Times in the future come from an earlier run with a wrong clock.
 		return d > 0 && t >= now-d.Milliseconds() && t <= now+maxClockStep.Milliseconds()
 	}
 	current := map[problem]bool{}
@@ -237,8 +237,9 @@ func (r *Record) Counts() map[string]int {
 	return counts
 }
 
-// fileName is the file that stores the [Record]. runningName is a marker file that exists while the member runs. If the marker is still
-// there at the next start, the member has crashed. A clean stop only has to delete the marker, which works even on a full disk.
+// The diagnosis directory contains these files:
+//   - fileName stores the [Record].
+//   - runningName reveals a crash if it still exists at the next start. A clean stop deletes it, which works even on a full disk.
 const fileName, runningName = "events.json", "running"
 
 // open loads the events and findings that earlier runs of the member have saved in dir, and reports whether the previous run

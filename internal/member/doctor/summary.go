@@ -27,8 +27,7 @@ const (
 	instability = "leader elections slow_requests"
 )
 
-// effects maps each kind of problem to the kinds of problems that it can cause. The field member lists the effects on the same
-// member, and the field cluster lists the effects anywhere in the cluster.
+// effects maps each kind of problem to the other kinds that it can cause, either on the same member or anywhere in the cluster.
 var effects = map[string]struct{ member, cluster string }{
 	"no_majority":         {cluster: instability + " member_down link no_report learner behind"},
 	"certificate_expired": {member: absence, cluster: instability},
@@ -48,9 +47,8 @@ var effects = map[string]struct{ member, cluster string }{
 	"memory":              {member: "member_fault behind learner"},
 }
 
-// summarize merges all findings about the same problem into one. In the input, Millis is the duration of one occurrence. In the result,
-// Millis is the total duration, and Count is the number of occurrences. The most serious problem comes first, followed by the problems
-// that it may have caused.
+// summarize merges all findings about the same problem into one. The most serious problem comes first, followed by those that it may
+// have caused.
 func summarize(all []kv.Finding) []kv.Finding {
 	all = shareConflicts(all)
 	periods := map[problem][]period{}
@@ -64,6 +62,7 @@ func summarize(all []kv.Finding) []kv.Finding {
 		id := problemOf(f)
 		periods[id] = join(periods[id])
 		f.Count = len(periods[id])
+		// So far, Millis was the duration of one occurrence. It now becomes the total of all occurrences.
 		f.Millis = 0
 		if !slices.Contains(occurrences, f.Kind) {
 			for _, p := range periods[id] {

@@ -36,8 +36,10 @@ type callSettings struct {
 	// count is a callback that runs for each finished API call, before the observers are called.
 	// See [Events.Listen].
 	count atomic.Pointer[func(observe.API)]
-	// These flags say what must be recorded. "enabled": API calls are measured. "api": some observer has the callback Observer.API.
-	// "traces": some observer has the callback Observer.Traced or Observer.Proposal.
+	// These flags say what must be recorded:
+	//   - enabled: API calls are measured.
+	//   - api: an observer has set Observer.API.
+	//   - traces: an observer has set Observer.Traced or Observer.Proposal.
 	enabled, api, traces atomic.Bool
 }
 

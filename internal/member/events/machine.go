@@ -21,9 +21,8 @@ type observedMachine struct {
 	replayed    bool // the entry replayUntil has been applied
 }
 
-// WrapMachine returns a state machine that applies log entries with m and reports them to
-// observers. The parameter state is the replicated state that m modifies. replayUntil is the index
-// of the last entry that was in the log when this member started.
+// WrapMachine wraps a state machine so that observers learn of each applied log entry. Pass the replicated state that m modifies, and
+// the last index that was in the log at startup.
 func (e *Events) WrapMachine(member kv.MemberID, m replica.Machine, state *machine.Machine, replayUntil uint64) replica.Machine {
 	replayed := replayUntil <= uint64(state.Status().Applied)
 	e.raft.recovering = !replayed
@@ -132,9 +131,7 @@ var membershipKinds = map[machine.MemberOp]observe.MembershipKind{
 	machine.DemoteMember: observe.MemberDemoted, machine.PlaceMember: observe.MemberUpdated, machine.RemoveAbsentMember: observe.MemberRemoved,
 }
 
-// entryApplied records that the log entry with this index was applied. If it is the last entry that
-// was in the log when the member started, observers are told that the member has finished its
-// recovery.
+// entryApplied is called after a log entry was applied. It tells the observers when the log replay at startup is complete.
 func (m *observedMachine) entryApplied(index uint64) {
 	if !m.replayed && index >= m.replayUntil {
 		m.replayed = true

@@ -303,8 +303,8 @@ func (c *checker) canRepair() bool {
 	return c.trustsMemory() && !c.detached.Load() && !c.lacks("wal")
 }
 
-// trustsMemory reports whether files may be repaired from the state in memory. It is false on a quarantined member, whose
-// state in memory may be wrong: a repair would save that state, and delete files that may be correct.
+// trustsMemory reports whether files may be repaired from the state in memory. A quarantined member's state may be wrong, so a repair
+// could replace good files with bad data.
 func (c *checker) trustsMemory() bool { return !c.host.Quarantined() }
 
 func (c *checker) replaceFiles(ctx context.Context) error {

@@ -33,8 +33,10 @@ const silentPause = 10 * time.Second
 // isLocal reports whether the history records that this member lacks in the range g may still exist on other members.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
-// nameHolders finds other members that can fill the gaps in this member's journal. For each gap, it sets Holder and HolderAddr to the
-// member that has the largest part of the missing revisions. Only revisions in [from, to] count; to == 0 means no upper limit.
+// nameHolders finds the members that have the history records which are missing here. For each missing range, it sets Holder and
+// HolderAddr to the member that has the most.
+//
+// Only revisions in [from, to] count. An upper bound of 0 means no limit.
 func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, to kv.Revision) {
 	if !slices.ContainsFunc(gaps, isLocal) {
 		return
@@ -64,8 +66,8 @@ func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, t
 	}
 }
 
-// revisionsOutside counts the revisions in the history gap g that none of the other gaps covers. Only gaps in the same category of
-// records (g.Series) are compared.
+// revisionsOutside counts how many of this member's missing history revisions another member has. Pass one range that is missing here,
+// and all ranges that are missing there.
 func revisionsOutside(g kv.HistoryGap, others []kv.HistoryGap) kv.Revision {
 	n := g.To - g.From + 1
 	for _, o := range others {

@@ -203,8 +203,8 @@ func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Membe
 	return pending
 }
 
-// purgedBy returns how many purge commands, which erase values from the history, the member m has completed. The argument id is the
-// [machine.History.ID] of that history. The result is 0 if m does not respond.
+// purgedBy asks member m how many purges (erasures of old values) it has completed. The ID selects the change history; see
+// [machine.History.ID]. The result is 0 if m does not respond.
 func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 	if m.ID == s.host.ID {
 		return s.journal.Purged(id)

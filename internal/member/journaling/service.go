@@ -50,8 +50,9 @@ type Host struct {
 	Failed func(context.Context, error)
 
 	PeerAddrs func(kv.Member) []string
-	// CallAddr sends a request to one address. CallMember sends a request to all addresses of a member at once. CallMember always uses
-	// a short timeout; if the member is not connected, that timeout is one second.
+	// These functions send a request to another member:
+	//   - CallAddr uses one address.
+	//   - CallMember tries all addresses of the member at once. Its timeout is short: one second for a disconnected member.
 	CallAddr   func(ctx context.Context, addr string, request, response any) error
 	CallMember func(context.Context, kv.Member, Request) (*Response, error)
 }
@@ -174,8 +175,8 @@ func (s *Service) Maintain(ctx context.Context) error {
 		changed := s.machine.ConfigChanged()
 		again := true
 		if s.replayed() {
-			// Estimate the current cluster time. The state machine knows only the time of the last entry, which can be old in an idle
-			// cluster. Add the local time since that entry, but only while there is a leader.
+			// Estimate the time on the cluster's clock: the timestamp of the last log entry, plus the time that has passed since. Add
+			// nothing while there is no leader.
 			t := s.machine.Status().Time
 			if t != entryTime || entrySeen.IsZero() || s.host.Leader() == 0 {
 				entryTime = t

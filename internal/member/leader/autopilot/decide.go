@@ -16,8 +16,8 @@ type Action struct {
 	// Promote lists the learners that become voters, and Demote the voters that become learners. Remove lists
 	// the members that leave the cluster.
 	Promote, Demote, Remove []kv.MemberID
-	// Superseded says why the members in the field Remove are removed. If true, they have already rejoined under new IDs. If false,
-	// they are offline, and will rejoin when they return.
+	// Superseded is true if the members to remove have already rejoined under new IDs. It is false if they are offline, and will rejoin
+	// when they return.
 	Superseded bool
 	// Leader is the target of a leadership transfer, or 0. If it is set, the fields Promote, Demote and Remove are empty.
 	Leader kv.MemberID
@@ -29,8 +29,8 @@ type Action struct {
 type Decision struct {
 	// Action is the next change. It is nil if no change is necessary or possible.
 	Action *Action
-	// Explanation tells operators what the field Action will do, and why other membership changes
-	// are not possible yet. It is empty if no change is necessary.
+	// Explanation tells operators what the next membership change will do, and why other changes have to wait. It is empty if no change
+	// is necessary.
 	Explanation []string
 }
 
@@ -161,9 +161,10 @@ func (c *cluster) hasMajorityInContact() bool { return c.respondingVoters >= quo
 // inContact reports whether the leader has received a message from the member within ContactTimeout.
 func (v *View) inContact(m *Member) bool { return m.ID == v.Self || m.SilentFor < v.ContactTimeout }
 
-// outOfContact reports whether a member has sent no message for at least 2*ContactTimeout. The
-// method inContact uses the shorter limit of one ContactTimeout. A member whose last message is
-// between these two limits is in neither state, and causes no membership change.
+// outOfContact reports whether a member has been silent for at least 2*ContactTimeout.
+//
+// It is not the opposite of inContact. After a silence of 1.5*ContactTimeout, both are false, and the member causes no membership
+// change.
 func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
@@ -172,14 +173,13 @@ func (v *View) outOfContact(m *Member) bool {
 // is stricter than the failure detector of package replica, which allows two election timeouts.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
-// downFor returns for how long the member has been down; this time is compared with DeadAfter. A voter is down while it is silent or has
-// a fault. A learner is down only while it is silent, because a running learner with a fault does no harm, and may still be copying the
-// data.
+// downFor returns how long the member has been down.
 func (v *View) downFor(m *Member) time.Duration {
 	switch {
 	case m.ID == v.Self:
 		return 0
 	case m.Learner:
+		// Ignore a learner's faults. They do no harm, and the learner may still be copying the data.
 		return m.SilentFor
 	}
 	return max(m.SilentFor, m.FailedFor)
@@ -194,8 +194,7 @@ func mayVote(m *Member) bool { return !m.NeverVote && !m.Demoted }
 
 func quorum(voters int) int { return voters/2 + 1 }
 
-// oldIdentity returns the voter with the same name and address as the learner, or nil. The learner
-// is then the same member, which has lost its data and rejoined with a new ID.
+// oldIdentity returns the voter that this learner used to be before it lost its data and rejoined with a new ID, or nil.
 func (c *cluster) oldIdentity(learner *Member) *Member {
 	for _, m := range c.voters {
 		if m.Name != "" && m.Name == learner.Name && shareAddr(m, learner) {
@@ -209,8 +208,7 @@ func shareAddr(a, b *Member) bool {
 	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
 }
 
-// isRejoining reports whether the voter has lost its data and rejoined as a learner with a new ID. The result is true only if that
-// learner is in contact with the leader, and is allowed to become a voter.
+// isRejoining reports whether the voter has lost its data and come back under a new ID, as a reachable learner that may be promoted.
 func (c *cluster) isRejoining(voter *Member) bool {
 	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.isCandidate(m) && c.oldIdentity(m) == voter })
 }
@@ -298,8 +296,7 @@ func (c *cluster) removeExtraVoters(d *Decision) *Action {
 	return &Action{Remove: ids(removed...), Reason: reason}
 }
 
-// replaceDeadVoter returns an action that replaces one dead voter by a learner. It skips a voter that has lost its data and is rejoining
-// the cluster, because the method restoreVote handles that case.
+// replaceDeadVoter returns an action that replaces one dead voter by a learner.
 func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	for _, m := range c.voters {
 		isDownButNotDead := c.downFor(m) >= 2*c.ContactTimeout && !c.isDead(m)
@@ -309,6 +306,7 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	}
 	var dead []*Member
 	for _, m := range c.deadVoters {
+		// restoreVote takes care of a voter that has lost its data and is rejoining.
 		if !c.isRejoining(m) {
 			dead = append(dead, m)
 		}

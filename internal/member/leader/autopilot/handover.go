@@ -34,13 +34,13 @@ func (v *View) Needs(id kv.MemberID) bool {
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
-// HasMajority reports whether a quorum will remain after the members that have announced a shutdown have stopped. A voter that has
-// asked to be removed counts as available, because it keeps running until its removal.
+// HasMajority reports whether a quorum will remain once all announced shutdowns have happened.
 func (v *View) HasMajority() bool {
 	voters := newCluster(v).voters
 	remaining := 0
 	for _, m := range voters {
 		canCommit := v.inContact(m) && !hasLastingFault(m)
+		// A voter that has asked to be removed still counts, because it keeps running until its removal.
 		remaining += oneIf(canCommit && m.Departure != replica.Stopping)
 	}
 	return remaining >= quorum(len(voters))
@@ -73,8 +73,8 @@ func (c *cluster) isHeir(learner, voter *Member) bool {
 	return !hasNameOfOtherVoter
 }
 
-// hasLastingFault reports whether the learner has a fault that is unlikely to end soon, such as a storage fault. A voter that wants to
-// stop or leave does not wait to be replaced by such a learner. Other faults can end while the learner catches up.
+// hasLastingFault reports whether the learner has a fault that catching up will not fix, such as a storage fault. Waiting for such a
+// learner to replace a voter would be pointless.
 func hasLastingFault(learner *Member) bool {
 	hasStorageFault := learner.Fault != replica.NoFault && learner.Fault < replica.FaultApply // includes the quarantine
 	return hasStorageFault || learner.Fault == replica.FaultSilent || learner.Fault == replica.FaultMemory
@@ -95,7 +95,8 @@ func (c *cluster) suits(heir, voter *Member) bool {
 	if voter.Departure == replica.Leaving {
 		return true
 	}
-	// A voter that merely stops usually returns soon. So be stricter about the latency and the zone of its replacement.
+	// The voter is only stopping, and will probably be back soon. Replacing it is not worth a higher latency or a worse spread over
+	// zones.
 	isNear := slices.ContainsFunc(c.voters, func(m *Member) bool { return heir.RoundTrip < m.RoundTrip+distanceStep })
 	if !isNear {
 		return false
