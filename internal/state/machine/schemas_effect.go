@@ -43,7 +43,7 @@ func (e *Effect) SetsValue(key string) bool {
 	return slices.ContainsFunc(e.writes, func(op *kv.Op) bool { return setsValue(op) && string(op.Key) == key })
 }
 
-// strictFor appends the strict schemas ([kv.Schema.Strict]) that apply to op. A schema applies if op can change a key under its prefix.
+// strictFor appends the schemas whose keys op can change. It considers only schemas with the option [kv.Schema.Strict].
 func (s *Schemas) strictFor(all []*Schema, op *kv.Op) []*Schema {
 	if one := s.table.of(op.Key); one != nil && one.Strict {
 		all = append(all, one)
@@ -76,8 +76,8 @@ func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 	if err == nil {
 		return nil
 	}
-	// Accept a write permission only if it is limited to the keys that store schemas. If wider permissions counted, the upgrade to
-	// feature level 4 would give existing users control over schemas.
+	// A broad write permission, such as one for all keys, is not enough to change a schema. Otherwise, existing users would gain
+	// control over schemas when feature level 4 starts to store them in keys.
 	mayWrite := func(key string) bool { return caller.CheckKeys(kv.WriteAccess, []byte(key), nil) == nil }
 	outsideSchemas := schemakey.Prefix[:len(schemakey.Prefix)-1] // only a wider permission includes this key
 	if mayWrite(schemakey.Prefix+prefix) && !mayWrite(outsideSchemas) {
@@ -158,10 +158,11 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// A transaction with comparisons may be an undo. An undo must not remove a schema that is older than the key that stores it.
+	// This transaction may be an undo of the write that created the schema's key. If the schema existed before that write, the undo
+	// must not remove it.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
-		// Before feature level 4, schemas were not stored in keys. A schema from that time is older than its key.
+		// A schema can be older than its key, because schemas were not stored in keys before feature level 4.
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0
 		switch {
 		case createdTogether: // remove the schema

@@ -208,8 +208,8 @@ func (s *Settings) hash(h *runningHash) {
 	h.mix(uint64(boolByte(s.LeaderReads)), 0)
 	h.bytes(nil) // a removed setting
 	h.mix(uint64(s.Retention), uint64(s.HistoryBytes))
-	// Settings that later releases have added are part of the state hash only if they differ from their defaults. With the default values,
-	// members with an older release therefore compute the same hash.
+	// Hash newer settings only if they differ from their defaults. As long as nobody changes them, members of older releases then
+	// compute the same hash.
 	d := DefaultSettings()
 	defaultAutopilot := s.Autopilot == d.Autopilot && s.Voters == d.Voters && s.DeadAfter == d.DeadAfter
 	if !defaultAutopilot || s.Level != d.Level {

@@ -36,8 +36,8 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		// its content; see package requestid.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
-			// Before feature level 4, results were saved with Seq 1. Look up this retry under that number, so that it does not run
-			// twice.
+			// This is a retry of a request from before feature level 4, whose result was saved with Seq 1. Look it up under that
+			// number, so that the request does not run twice.
 			t.ID.Seq = 1
 		case used != 0 && used != t.ID.Seq:
 			return requestid.ErrReused
@@ -313,8 +313,8 @@ func (x *execution) delete(op *kv.Op, out *kv.OpResult) {
 	}
 }
 
-// listKeys sets Machine.keysToDelete to the first keys of the range [from, end), up to a fixed number. If the range has more keys,
-// more is true and next is the first key that was not listed.
+// listKeys puts one batch of keys from the given range into Machine.keysToDelete. If keys remain, it returns the first of them, and
+// true.
 func (x *execution) listKeys(from, end []byte) (next []byte, more bool) {
 	const batch = 1024 // a list of all keys could exceed the memory of a full member
 	m := x.m

@@ -84,11 +84,13 @@ func UploadedValues(t *kv.Txn, minBytes int) [][]byte {
 	return values
 }
 
-// uploadedValues helps to encode a transaction whose large values are sent in separate log entries. Each value of at least minBytes is
-// replaced by its offset in the separately sent data. The field offset is the position of the next such value.
+// uploadedValues helps to encode a transaction whose large values are uploaded in separate log entries. Each such value is encoded as
+// its offset in the upload.
 type uploadedValues struct {
+	// Values of at least this size are uploaded.
 	minBytes int
-	offset   int
+	// The next uploaded value starts here.
+	offset int
 }
 
 func (m *Machine) runUploadPiece(d *decoder) any {

@@ -40,8 +40,8 @@ type Verdict struct {
 	// log records the override.
 	Override  bool
 	Allowance Allowance
-	// Basis is a hash of the data that the proposing member used for its schema check. The hash is computed again when the transaction
-	// is applied. If it differs, the result of the check is outdated and is not accepted; see [Effect.Basis].
+	// Basis is a hash of the data on which the schema check was based. If that data has changed by the time the transaction is applied,
+	// the check must be repeated; see [Effect.Basis].
 	Basis uint64
 	// Rejected is true if the transaction as a whole has failed the schema check on the proposing member; see [Effect].
 	Rejected bool
@@ -171,7 +171,7 @@ func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []
 	return overriding, nil
 }
 
-// affectsStrict reports whether op changes a schema, or can change a key in a prefix with a strict schema.
+// affectsStrict reports whether op changes a schema, or can change a key whose schema has the option [kv.Schema.Strict].
 func (s *Schemas) affectsStrict(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.strictFor(nil, op) != nil
 }

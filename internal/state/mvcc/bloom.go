@@ -2,10 +2,8 @@ package mvcc
 
 import "math/bits"
 
-// bloomFilter is a Bloom filter with one hash function: mayContain returns true for all added
-// hashes, and for a few others. Most written keys have no watcher. For these keys, the filter
-// saves a search in the map of watchers. The filter fits into the processor cache (see
-// BenchmarkWatchedPut).
+// bloomFilter quickly rules out keys that have no watcher. It is a Bloom filter with one hash function, small enough for the CPU cache;
+// see BenchmarkWatchedPut.
 //
 // The zero value is empty and has no room for hashes.
 type bloomFilter struct {

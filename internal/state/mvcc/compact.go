@@ -24,8 +24,9 @@ const (
 
 // compaction records the progress of freeing compacted history. Only the writer uses it.
 type compaction struct {
-	// These compaction revisions wait to be processed; 0 means none. SetCompacted sets "queued". The revision then waits in "pending"
-	// until no open view can read older revisions.
+	// A newly compacted revision passes through these fields; 0 means none:
+	//   - queued: SetCompacted has stored it.
+	//   - pending: it waits until no open view can read older revisions.
 	queued, pending kv.Revision
 	pendingEpoch    uint64
 	// removeHistory may free the history before this revision; 0 means none.
@@ -95,8 +96,10 @@ func (s *Store) advanceTarget() {
 	}
 }
 
-// CompactStep does one step of freeing compacted history and defragmenting memory. A step processes about "budget" records. The result
-// is true if work remains. Memory that an open [View] uses is freed by a later step, after the View is closed.
+// CompactStep does one step of freeing compacted history and defragmenting memory, and reports whether work remains. The argument is
+// roughly how many records to process.
+//
+// Memory that a [View] uses is freed only after the View is closed.
 func (s *Store) CompactStep(budget int) (more bool) {
 	if s.tx.open {
 		panic("mvcc: CompactStep during a transaction")
@@ -314,9 +317,8 @@ func (s *Store) evacuatePage(budget *int) {
 	c.evacuating = 0
 }
 
-// moveVersion copies version record r to another page and updates the only reference to it. The old
-// record stays valid for current readers. moveVersion returns false if the key has more than
-// maxChainWalk versions that are newer than r.
+// moveVersion moves one version of a key to another memory page, and reports whether it could. Running reads may keep using the old
+// copy.
 func (s *Store) moveVersion(r ref, v version, size int64) bool {
 	k := s.key(v.key())
 	at := k.newest()

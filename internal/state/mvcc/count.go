@@ -145,8 +145,7 @@ type oldCounts [64]atomic.Pointer[oldCount]
 // maxOldCountBytes is the maximum of len(key)+len(end) for a range that countOld caches.
 const maxOldCountBytes = 4 << 10
 
-// countOld counts the keys of a range at an old revision. It caches the count for paginated reads, in which only the start key changes.
-// The count for the next page is then the cached count minus the keys of the previous page.
+// countOld counts the keys of a range at an old revision. It caches the result to speed up paginated reads.
 func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	visit := func(key, end []byte) (n int64) {
 		s.scan(key, end, rev, func(found []keyVersion) bool {
@@ -164,6 +163,7 @@ func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	case kv.FromKey(key): // as the end of a range, this key would mean all keys
 		n = visit(key, end)
 	default:
+		// Only the start key has moved since the cached count, so subtract the keys of the previous page.
 		n = last.n - visit(last.key, key)
 	}
 	if len(key)+len(end) <= maxOldCountBytes {

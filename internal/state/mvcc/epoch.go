@@ -35,8 +35,9 @@ type stripe struct {
 // closedEpoch is the value of current after Close.
 const closedEpoch = ^uint64(0)
 
-// pin identifies the counter in [epochs] that a reader has incremented to keep the memory that it reads from being reused. Bits 0-1
-// contain the epoch modulo 3. The other bits contain the index in epochs.stripes.
+// pin is a reader's handle that keeps the memory it reads from being reused. It identifies a counter in [epochs]:
+//   - bits 0-1: the epoch modulo 3
+//   - other bits: the index in epochs.stripes
 type pin uint32
 
 func newEpochs() *epochs {

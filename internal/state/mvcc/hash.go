@@ -169,8 +169,8 @@ func (h *hashIndex) insertConcurrently(t table, sum uint64, r ref) {
 	}
 }
 
-// replace makes a key's entry in the hash table point to a new record. The arguments are the key's hash, its old record and its new
-// record. A new record of 0 removes the key. During a resize, both the old and the new table are updated.
+// replace points a key's entry in the hash table to a new record. Pass the key's hash, its old record and its new record. A new record
+// of 0 removes the key.
 func (h *hashIndex) replace(sum uint64, from, to ref) {
 	both := h.tables.Load()
 	entry := sum<<tagShift | uint64(to)
@@ -178,6 +178,7 @@ func (h *hashIndex) replace(sum uint64, from, to ref) {
 		entry = slotDeleted
 		h.keys.Add(-1)
 	}
+	// During a resize, the key can be in both tables.
 	for _, t := range [...]table{both.current, both.old} {
 		if t.slots == 0 {
 			continue

@@ -18,10 +18,8 @@ func tryMapMemory(n int64) (unsafe.Pointer, error) {
 }
 
 // mapAligned maps n bytes at an address that is divisible by n. n must be a power of two.
-//
-// It tries a plain mmap first. The result is usually aligned, because the kernel places it directly below the previous, aligned
-// mapping.
 func mapAligned(n int64) unsafe.Pointer {
+	// A plain mmap is usually aligned already, because the kernel places it directly below the previous, aligned mapping.
 	p := mapMemory(n)
 	if int64(uintptr(p))%n == 0 {
 		return p

@@ -6,9 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// PrefetchBatch is the maximum number of keys per call of [Store.Prefetch]. A larger batch would
-// not help: a processor handles only about a dozen cache misses at the same time. With many more
-// keys, the data of the first keys would also leave the cache before it is used.
+// PrefetchBatch is the maximum number of keys per call of [Store.Prefetch]. More would not help: a CPU overlaps only about a dozen
+// cache misses, and later keys would evict earlier ones.
 const PrefetchBatch = 32
 
 // Prefetch loads the data that the writer needs to look up the keys into the processor

@@ -122,8 +122,8 @@ func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVe
 	return out
 }
 
-// applyLimit reduces found to the first r.Limit keys in the requested sort order. It may be called during a scan, because the dropped
-// keys cannot be in the result, whichever keys the scan finds later.
+// applyLimit keeps only the first r.Limit keys in the requested sort order. It is safe to call during a scan: finding more keys cannot
+// bring a dropped key back into the result.
 func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	excess := int64(len(found.keys)) - r.Limit
 	switch {

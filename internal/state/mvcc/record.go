@@ -156,8 +156,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 		head |= flagSub
 	}
 	size = fixedSize(head) + roundUp8(int64(len(f.value)))
-	// flagLarge must stay the same when the record is restored from a snapshot, although its header can shrink then. So use the maximum
-	// header size here, not the real one.
+	// Use the maximum header size, not the real one. The header can shrink when the record is restored from a snapshot, and that must
+	// not change flagLarge.
 	if roundUp8(int64(len(f.value)))+maxVersionHeader >= largeRecord {
 		head |= flagLarge
 		size += 8

@@ -23,8 +23,8 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	s := v.store
 	var buf [1]uint64
 	refs := s.entryRefs(s.index.get(rev), &buf)
-	// If the transaction has changed a key several times, only the last change counts. This map leads from the key's position in the
-	// transaction to the index of its last change in refs.
+	// If the transaction has changed a key several times, only the last change counts. replaced[n] is the index in refs of the last
+	// change to the transaction's nth key.
 	var replaced map[int64]int
 	c.Total = 1
 	if len(refs) > 1 {

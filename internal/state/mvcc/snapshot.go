@@ -146,9 +146,6 @@ func (e *snapshotWriter) flush() {
 }
 
 // collectVersions finds the key versions that the snapshot needs from one tree leaf, and prefetches their values.
-//
-// It alternates between the keys, reading one version of each per round. The CPU can then overlap the cache misses. This makes
-// snapshots with many old versions three times as fast.
 func (e *snapshotWriter) collectVersions(b *leafKeys) {
 	s := e.view.store
 	rev := e.view.rev
@@ -159,6 +156,8 @@ func (e *snapshotWriter) collectVersions(b *leafKeys) {
 		e.chains[i] = e.chains[i][:0]
 		at[i] = s.key(b.refs[i]).newest()
 	}
+	// Read one version of each key per round, so that the CPU can overlap the cache misses. With many old versions, this makes
+	// snapshots three times as fast.
 	for more := true; more; {
 		more = false
 		for i, r := range at[:b.n] {

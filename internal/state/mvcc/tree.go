@@ -38,9 +38,8 @@ const (
 	levelShift       = 40 // inner nodes: level, 1 is directly above the leaves
 	comparePrefixBit = 1 << 20
 
-	// A leaf with fewer than minLeafItems keys is merged with a neighbor if the merged leaf has at
-	// most maxMergedItems keys. minChildren and maxMergedChildren are the same limits for the
-	// children of an inner node.
+	// A tree node that shrinks below the minimum is merged with a neighbor, unless the result would exceed the maximum. The first pair
+	// counts the keys of a leaf, and the second the children of an inner node.
 	minLeafItems, maxMergedItems   = 5, 12
 	minChildren, maxMergedChildren = 10, 26
 )
@@ -419,8 +418,8 @@ func (t *tree) replaceInner(p *path, d int, k *childList) {
 	}
 }
 
-// mergeInner replaces the inner node p.nodes[d] and a neighbor by one node. k contains the new children of p.nodes[d].
-// It returns false if the merged node would have more than maxMergedChildren children.
+// mergeInner merges the inner node at depth d of the path with a neighbor. Pass the node's updated children. It returns false if the
+// merged node would be too large.
 func (t *tree) mergeInner(p *path, d int, k *childList) bool {
 	parent, at := t.inner(p.nodes[d-1]), p.childAt[d-1]
 	if at+1 < parent.count() && t.inner(parent.child(at+1)).count()+k.n <= maxMergedChildren {
@@ -526,9 +525,8 @@ func copyItems(dst []uint64, l *leaf, skip int) (n int) {
 	return n
 }
 
-// mergeLeaf merges p.leaf with a neighboring leaf. items[:n] are the keys that p.leaf has after the
-// current change. mergeLeaf returns false if the merged leaf would have more than maxMergedItems
-// keys.
+// mergeLeaf merges p.leaf with a neighbor. Pass the leaf's updated keys in items[:n]. It returns false if the merged leaf would be too
+// large.
 func (t *tree) mergeLeaf(p *path, items []uint64, n int) bool {
 	d := p.depth
 	parent, at := t.inner(p.nodes[d-1]), p.childAt[d-1]

@@ -50,10 +50,10 @@ func (t *tree) moveLeaf(r ref) bool {
 	return true
 }
 
-// moveInner moves an inner node of the tree to newly allocated memory. To find the node's parent, it searches the tree for one of the
-// node's separator keys. A node with only one child has no separator key, so moveInner then returns false.
+// moveInner moves an inner node of the tree to newly allocated memory. It returns false if it cannot.
 func (t *tree) moveInner(r ref) bool {
 	n := t.inner(r)
+	// Finding the node's parent requires one of the node's separator keys. A node with a single child has none.
 	if n.count() < 2 {
 		return false
 	}

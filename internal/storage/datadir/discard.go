@@ -48,8 +48,8 @@ func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic marks a directory of automatically discarded data, so that the member may delete it when it next discards data.
-// Unmarked directories are never deleted. The last argument is the member's new ID.
+// MarkAutomatic marks a directory of old data as discarded without an operator. The member may later delete only directories with this
+// mark. The last argument is the member's new ID.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -99,9 +99,6 @@ func copiesOf(fsys vfs.FS, dir string) (paths []string) {
 }
 
 // RemoveCopy deletes a discarded data directory that [OlderCopies] has found. Unrelated files in the directory are kept.
-//
-// OlderCopies recognizes such a directory by a marker file. That file is deleted last, so that the cleanup can be repeated after a
-// crash.
 func RemoveCopy(fsys vfs.FS, aside string) error {
 	names, err := fsys.ReadDir(aside)
 	if err != nil {
@@ -116,6 +113,7 @@ func RemoveCopy(fsys vfs.FS, aside string) error {
 			marks = append(marks, name)
 		}
 	}
+	// Delete the marker files last, so that OlderCopies finds the directory again after a crash.
 	for _, name := range slices.Concat(data, marks) {
 		if err := RemoveAll(fsys, filepath.Join(aside, name)); err != nil {
 			return err

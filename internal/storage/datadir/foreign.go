@@ -9,8 +9,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// CheckForeign returns an error if Concord has never used dir, but dir contains a name that a member uses, such as "history". The member
-// would overwrite, move or delete these files of another program. Call CheckForeign before the lock file is created.
+// CheckForeign keeps a new member from overwriting another program's files. It returns an error if such a file in dir has a name that
+// the member needs, such as "history".
+//
+// Call it before the lock file is created.
 func CheckForeign(fsys vfs.FS, dir string) error {
 	names, _ := fsys.ReadDir(dir) // the caller reports an error when it opens the directory
 	if slices.ContainsFunc(names, provesUse) {
@@ -32,10 +34,10 @@ func CheckForeign(fsys vfs.FS, dir string) error {
 	return nil
 }
 
-// provesUse reports whether a directory that contains an entry with this name is a Concord data directory. "wal" or "snap" is enough,
-// even if the identity file member.json is missing. The member reports that loss at startup.
+// provesUse reports whether a file with this name identifies its directory as a Concord data directory.
 func provesUse(name string) bool {
 	switch name {
+	// "wal" or "snap" is enough even without member.json. The member reports the missing file at startup.
 	case "LOCK", memberfile.Name, memberfile.Name + ".tmp", "wal", "snap", BuildingDir, CompleteDir, InstallingDir:
 		return true
 	}

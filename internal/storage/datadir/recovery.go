@@ -85,8 +85,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if slices.ContainsFunc(snaps.List(), matches) || !slices.ContainsFunc(staged.List(), matches) {
 		return nil
 	}
-	// The recovery has reset the log, but the sync of that write may have failed. Opening the log syncs it again. Without this, a power
-	// failure could leave the old log together with the new snapshot.
+	// Open the log just to sync it, because the recovery's reset of the log may not be durable yet. A power failure must not leave the
+	// old log together with the new snapshot.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return err
@@ -94,16 +94,16 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	// Clear the old cluster's flags in member.json, such as LogLost, first. The recovery counts as complete once the snapshot is moved
-	// below. If the snapshot were moved first, a crash could leave the flags set forever.
+	// Clear the old cluster's flags in member.json before moving the snapshot. The move completes the recovery, so after a crash nobody
+	// would come back to clear them.
 	if err := clearOldClusterFlags(fsys, dir); err != nil {
 		return err
 	}
 	return staged.MoveTo(snaps, at.Index)
 }
 
-// clearOldClusterFlags clears the flags in member.json that describe the member's state before the recovery: that it was removed, has
-// lost log entries, or has data that differs from the cluster. Otherwise, the next start would refuse or discard the recovered data.
+// clearOldClusterFlags clears the flags in member.json that a disaster recovery makes obsolete, such as "was removed". They would make
+// the next start refuse or discard the recovered data.
 func clearOldClusterFlags(fsys vfs.FS, dir string) error {
 	f, err := memberfile.Load(fsys, dir)
 	if _, damaged := errors.AsType[*memberfile.CorruptError](err); damaged || errors.Is(err, fs.ErrNotExist) {

@@ -14,10 +14,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// New data is built in a subdirectory of the data directory, and then moved into the data
-// directory. The name of the subdirectory records the current step, so that [FinishReplace] can
-// continue after a crash. The data directory itself is never renamed, because it can be a mount
-// point or a symlink, or its parent can be read-only.
+// These subdirectories are used to replace a member's data. Their names record the current step, so that [FinishReplace] can continue
+// after a crash.
+//
+// Swapping the data directory itself would not work if it is a mount point or a symlink, or if its parent is read-only.
 const (
 	BuildingDir   = "new.building"   // Step 1: the new data is being written. The existing data is still valid.
 	CompleteDir   = "new.complete"   // Step 2: the new data is valid. The old data is being moved to replacedDir.
@@ -112,11 +112,11 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, BuildingDir))
 	}
 	if mustMoveOld {
-		// Move the old data files out of dir, and then rename CompleteDir to InstallingDir. Old and new files have the same names, so
-		// only this rename tells them apart after a crash. Before the rename, the files in dir are old. After the rename, they are new.
+		// Move the old data files out of the way.
 		if err := moveFiles(fsys, dir, filepath.Join(dir, replacedDir), data); err != nil {
 			return "", err
 		}
+		// Record that all data files in dir are new from now on. After a crash, their names would not tell old from new.
 		if err := renameStage(fsys, dir, CompleteDir, InstallingDir); err != nil {
 			return "", err
 		}
@@ -168,15 +168,14 @@ func moveFiles(fsys vfs.FS, from, to string, names []string) error {
 	return fsys.SyncDir(from)
 }
 
-// moveAside renames the subdirectory replacedDir, which contains the old data, to DIR.aside-N. DIR
-// is the data directory, and N is the lowest unused number. If the data cannot be moved out of DIR,
-// for example because DIR is a mount point, the new name is DIR/aside-N.
+// moveAside moves the replaced data of the data directory DIR to the first unused name DIR.aside-N.
 func moveAside(fsys vfs.FS, dir string) (aside string, err error) {
 	old := filepath.Join(dir, replacedDir)
 	names, err := fsys.ReadDir(old)
 	if err != nil || len(names) == 0 {
 		return "", errors.Join(err, fsys.Remove(old))
 	}
+	// Fall back to DIR/aside-N if the data cannot leave DIR, for example because DIR is a mount point.
 	for _, prefix := range asidePrefixes(dir) {
 		aside, err = unusedPath(fsys, prefix)
 		if err == nil {
@@ -228,9 +227,7 @@ func SetAside(fsys vfs.FS, dir string) (string, error) {
 	return aside, errors.Join(err, unlock.Close())
 }
 
-// CheckInterrupted detects an unfinished replacement of the data directory by an older Concord release. Those releases wrote the new
-// data to a temporary directory, and then renamed it to dir. CheckInterrupted returns an error if such a directory exists, and dir is
-// missing or empty.
+// CheckInterrupted returns an error if an older Concord release was interrupted while it replaced the data directory.
 func CheckInterrupted(fsys vfs.FS, dir string) error {
 	names, err := fsys.ReadDir(dir)
 	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
@@ -238,6 +235,7 @@ func CheckInterrupted(fsys vfs.FS, dir string) error {
 		return nil // the caller reports an error when it opens the directory
 	}
 	dir = filepath.Clean(dir)
+	// Older releases built the new data in one of these directories, and then renamed it to dir.
 	for _, created := range []string{dir + ".tmp", dir + ".aside-1", dir + ".aside-2"} {
 		names, _ := fsys.ReadDir(created)
 		isNewData := created == dir+".tmp" || slices.Contains(names, "BUILDING")

@@ -14,9 +14,10 @@ import (
 // older Concord versions reject unknown fields there.
 const BranchesName = "branches.json"
 
-// Branches is the content of the file branches.json. Recovering a cluster from a single member forks its history, like a Git branch.
-// The file records which branch this member is on. It also records conflicts: members that still run on another branch. It exists only
-// after a recovery or a conflict.
+// Branches is the content of branches.json, which exists only after a disaster recovery or a conflict.
+//
+// A recovery forks the cluster's history, like a Git branch. The file says which branch this member is on, and which members still run
+// on another.
 type Branches struct {
 	// Recoveries lists the disaster recoveries that this member's data has gone through, oldest first. Each one rebuilt the cluster
 	// from a single member.

@@ -232,18 +232,16 @@ func (f File) encode() ([]byte, error) {
 // file and tries again.
 const reserveBytes = 1 << 20
 
-// Save atomically replaces the file in dir. When it returns nil, the new file is durable. After an
-// error or a crash, either the old or the new file exists.
-//
-// Save also works on a full disk. It needs no new space, because it overwrites member.json.tmp,
-// which contains the previous version. Copy-on-write file systems need new space even for this.
-// There, Save frees space by removing the file "reserve" in dir.
+// Save atomically and durably replaces member.json in dir. It works even on a full disk. After an error or a crash, either the old or
+// the new file exists.
 func Save(fs vfs.FS, dir string, f File) error {
 	f.Format = Format
 	f.LossIsFinal = f.LogLost
 	if err := replace(fs, dir, f); err != nil {
 		return fmt.Errorf("save %s: %w", filepath.Join(dir, Name), err)
 	}
+	// Saving normally reuses the blocks of the previous version, but copy-on-write file systems need new ones. Set space aside for the
+	// next call.
 	allocateReserve(fs, dir)
 	return nil
 }
@@ -272,10 +270,10 @@ func replace(fs vfs.FS, dir string, f File) error {
 		return err
 	}
 
-	// Exchange the two files instead of renaming one, so that the old file remains under the temporary name. LoadPrevious
-	// reads that file, and the next Save reuses its disk space. The exchange fails if there is no old file, or if the file
-	// system does not support it.
+	// Swap the two files, so that the old one survives under the temporary name. LoadPrevious reads it, and the next Save reuses its
+	// disk space.
 	if err := vfs.Exchange(fs, temporary, path); err != nil {
+		// There may be no old file, or the file system may not support swapping.
 		if err := fs.Rename(temporary, path); err != nil {
 			return err
 		}
@@ -310,9 +308,8 @@ func writeAndSync(fs vfs.FS, path string, b []byte) (err error) {
 	return f.Sync()
 }
 
-// CheckCluster returns a [ClusterError] if f.ClusterID is neither 0 nor the given cluster ID. The
-// other arguments are for the error text: dir is the data directory, and source names the origin of
-// the given ID, for example "the snapshot".
+// CheckCluster returns a [ClusterError] if the file belongs to a cluster other than the given one. The strings are for the error text:
+// the data directory, and where the expected ID comes from, such as "the snapshot".
 func (f File) CheckCluster(dir, source string, cluster uint64) error {
 	if f.ClusterID == 0 || f.ClusterID == cluster {
 		return nil

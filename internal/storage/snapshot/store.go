@@ -186,9 +186,7 @@ func (s *Store) Receive(r io.Reader) (Meta, error) {
 	})
 }
 
-// save stores the snapshot file that fill writes. The file gets its final name only after it was synced and verified, so a
-// crash never leaves an incomplete file with such a name. The directory is synced before the store lists the snapshot,
-// because the caller then removes log entries and older snapshots.
+// save durably stores the snapshot file that the callback writes.
 func (s *Store) save(fill func(io.Writer) (Meta, error)) (Meta, error) {
 	s.mu.Lock()
 	s.tempCount++
@@ -215,9 +213,11 @@ func (s *Store) save(fill func(io.Writer) (Meta, error)) (Meta, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	path := s.path(m.Index)
+	// Rename the file only now that it is synced and verified, so that a crash never leaves an incomplete snapshot.
 	if err := s.fs.Rename(temp, path); err != nil {
 		return Meta{}, fmt.Errorf("rename snapshot: %w", errors.Join(err, s.fs.Remove(temp)))
 	}
+	// The name must be durable before the store lists the snapshot, because the caller then removes log entries and older snapshots.
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return Meta{}, fmt.Errorf("rename snapshot: %w", err)
 	}

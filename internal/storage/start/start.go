@@ -146,11 +146,11 @@ func Decide(f Facts, o Options) Decision {
 // mayBeUnique reports whether this member's data directory may contain writes that the other members lack.
 func (f Facts) mayBeUnique() bool { return f.File.DataMismatch || f.Conflict }
 
-// stateOf classifies a data directory at startup. The order of the cases matters: the checks for data loss must come first. Otherwise
-// the result could be Intact or New, and a member that has lost data would run under its old ID.
+// stateOf classifies a data directory at startup.
 func stateOf(f Facts, o Options) State {
 	file := f.File
 	knownToDiffer := file.DataMismatch || f.Discardable
+	// Keep the checks for data loss before Intact and the final New. Otherwise a member that has lost data could run under its old ID.
 	switch {
 	case f.Identity == Missing && !f.Used:
 		return New
@@ -223,9 +223,8 @@ func actionFor(s State, f Facts, o Options) Action {
 	return actionAfterLoss(f, o)
 }
 
-// actionAfterLoss decides what a member does after it has lost data (LostIdentity, LostLog, LostEntries or Damaged). A normal start is
-// never safe, because a vote or an acknowledged entry may be missing. If allowed, the member discards its remaining data, and gets a
-// new copy from the cluster.
+// actionAfterLoss decides whether a member that has lost data may get a new copy from the cluster. A normal start is never safe,
+// because a vote or an acknowledged entry may be missing.
 func actionAfterLoss(f Facts, o Options) Action {
 	mayHeal := o.Heal && !o.KeepData && !o.OperatorManaged
 	knowsCluster := f.File.ClusterID != 0

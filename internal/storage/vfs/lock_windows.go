@@ -6,13 +6,13 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// lockFile locks f until f is closed. It locks a single byte far beyond the end of the file, because on Windows other processes cannot
-// read locked bytes. If shared is true, several processes can hold the lock at the same time.
+// lockFile locks f until f is closed. Several processes can hold a shared lock at the same time.
 func lockFile(f *os.File, shared bool) error {
 	flags := uint32(windows.LOCKFILE_FAIL_IMMEDIATELY)
 	if !shared {
 		flags |= windows.LOCKFILE_EXCLUSIVE_LOCK
 	}
+	// On Windows, other processes cannot read locked bytes. So lock one byte far beyond the end of the file.
 	err := windows.LockFileEx(windows.Handle(f.Fd()), flags, 0, 1, 0, &windows.Overlapped{OffsetHigh: 1})
 	if err == windows.ERROR_LOCK_VIOLATION {
 		return errLocked

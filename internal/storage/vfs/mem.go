@@ -187,10 +187,10 @@ func (m *Mem) Kill() {
 	m.generation++
 }
 
-// Crash simulates a power failure; rng decides what is lost.
-//
-// Each unsynced 512-byte sector can fall back to any version since its last sync. Unsynced changes of file names can be lost too.
-// Losing one also loses all later changes of that name. A rename is atomic, even between directories.
+// Crash simulates a power failure; rng decides what is lost:
+//   - Each unsynced 512-byte sector can fall back to any version since its last sync.
+//   - An unsynced change of a file name can be lost, along with all later changes of that name.
+//   - A rename is lost or kept as a whole, even between directories.
 func (m *Mem) Crash(rng *rand.Rand) { m.crash(rng, func() float64 { return survivalRate(rng) }) }
 
 // LoseUnsynced is like [Mem.Crash], but loses every unsynced change.

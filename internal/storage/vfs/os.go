@@ -42,10 +42,9 @@ func (osFS) OpenFile(name string, flag int) (File, error) {
 	return osFile{f}, nil
 }
 
-// restrict sets the mode of f, which this process has opened for writing, to fileMode. It ignores a denied permission,
-// because only the owner of a file may set its mode, and a member can also work with files that it does not own, for
-// example after a change of its user ID.
+// restrict sets the mode of a file that is open for writing to fileMode.
 func restrict(f *os.File) error {
+	// Only a file's owner may set its mode. Tolerate that error, because the member's user ID may have changed.
 	if err := f.Chmod(fileMode); !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
@@ -61,8 +60,9 @@ func mkdirAll(dir string, syncDir func(string) error) error {
 		if !info.IsDir() {
 			return &os.PathError{Op: "mkdir", Path: dir, Err: syscall.ENOTDIR}
 		}
-		// Sync the parent even though dir exists: an operator or an interrupted call may have just created dir, and a power failure
-		// would then lose it with all its files. Ignore errors, because the parent can be unreadable or on a read-only file system.
+		// The directory may have just been created, so a power failure could still lose it. Sync its parent to prevent that.
+		//
+		// Ignore errors, because the parent can be unreadable or on a read-only file system.
 		_ = syncDir(dir + string(filepath.Separator) + "..")
 		return nil
 	}

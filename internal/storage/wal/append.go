@@ -105,9 +105,8 @@ func (l *Log) validate(batches []Batch) (int64, error) {
 	return size, nil
 }
 
-// beginWrite starts a write whose payload has the given size in bytes. The argument spare is the
-// number of sectors that must remain free in the segment after the write. If the current segment
-// has too little space, beginWrite switches to a new one.
+// beginWrite starts a write, in a new segment if necessary. Pass the payload size in bytes, and the number of sectors that must remain
+// free in the segment afterwards.
 func (l *Log) beginWrite(size, spare int64) error {
 	preparer := l.preparer.Load()
 	if err := preparer.failure(); err != nil {
@@ -184,12 +183,11 @@ func (l *Log) commitWrite() error {
 	return nil
 }
 
-// fail makes the log reject all further writes. This is necessary because the content of the disk
-// is unknown after a failed write or sync, even if the next sync succeeds. If the cause was a full
-// disk, the next call of ensureWritable makes the log usable again.
+// fail makes the log reject writes. After a failed write or sync, the content of the disk is unknown, even if the next sync succeeds.
 func (l *Log) fail(err error) error {
 	reason := ErrFailed
 	if vfs.IsNoSpace(err) {
+		// A full disk is not final: ensureWritable can make the log usable again.
 		reason = ErrNoSpace
 	}
 	l.err = fmt.Errorf("%w: %w", reason, err)

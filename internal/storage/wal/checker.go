@@ -15,8 +15,7 @@ type writeChecker struct {
 	lowest, highest     uint64 // lowest and highest index in this write
 }
 
-// endEntries finishes a sequence of new log entries: it appends an operation to ops that records the new last index. If there are no
-// new entries since the previous call, it returns ops unchanged.
+// endEntries ends a run of new log entries, if there is one. It appends an operation that records the log's new last index.
 func (w *writeChecker) endEntries(ops []op) []op {
 	if w.lastPending {
 		ops = append(ops, op{kind: kindCommit, position: Position{Index: w.last}})

@@ -62,8 +62,7 @@ func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
 	return record, err
 }
 
-// Exists reports whether dir contains a log: a segment file, or the file that records where the log ends. Once Open has succeeded for dir,
-// the result is true, even after a crash. Exists reads only the names of the files, so it also returns true for a damaged log.
+// Exists reports whether dir contains a log, even a damaged one. Once Open has succeeded for dir, no crash can make the result false.
 func Exists(fsys vfs.FS, dir string) (bool, error) {
 	names, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -136,13 +136,12 @@ func (h header) encode(sector []byte) {
 	sealSector(sector, sectorPlace{}, sectorHeader)
 }
 
-// decodeHeader decodes a segment header. It returns ErrFormat for an intact header of another
-// format version. It can recognize such a header, because the magic bytes, the version and the
-// checksum have the same offsets in all versions.
+// decodeHeader decodes a segment header. It returns ErrFormat for an intact header of another format version.
 func decodeHeader(sector []byte, path string) (header, error) {
 	damaged := func(reason string) (header, error) {
 		return header{}, &CorruptError{File: path, Reason: reason}
 	}
+	// The magic bytes, the checksum and the version have the same offsets in all format versions.
 	if string(sector[:len(magic)]) != magic {
 		return damaged("the file does not start with the magic bytes of a log segment")
 	}

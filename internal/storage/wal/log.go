@@ -113,10 +113,10 @@ func (l *Log) AllocationError() error {
 	return nil
 }
 
-// RetryAllocation tries again to prepare the next segment and the reserve file. Afterwards,
-// DiskFull reports whether the disk is still full. If the attempt fails for another reason, the
-// next Append fails too. If Options.Synchronous is set, RetryAllocation must not be called
-// concurrently with other methods.
+// RetryAllocation tries again to allocate disk space for the log. Afterwards, DiskFull tells whether the disk is still full. Any other
+// error is reported by the next Append.
+//
+// With Options.Synchronous, do not call it concurrently with other methods.
 func (l *Log) RetryAllocation() { l.preparer.Load().retry() }
 
 // LastSyncDuration returns the duration of the last write's fdatasync. Only the

@@ -87,8 +87,8 @@ func (f *recovery) repair() error {
 	if err := f.fs.SyncDir(f.dir); err != nil {
 		return fmt.Errorf("sync log directory: %w", err)
 	}
-	// Leave a torn write in place. If it were erased, a failed sync and a power failure could bring its sectors back, and they would
-	// look like damage.
+	// Do not erase a torn write to reuse its space. A failed sync followed by a power failure could bring the erased sectors back, and
+	// they would then look like damage.
 	if f.torn {
 		for _, seg := range f.segments[f.lastUsed : f.lastTouched+1] {
 			seg.size = seg.used.Load() * sectorSize // no free sectors, so the next write takes a new segment
@@ -97,13 +97,13 @@ func (f *recovery) repair() error {
 	return nil
 }
 
-// persistLastWrite makes the last complete write durable by writing it again. On a copy-on-write file system, this needs free space. If
-// the disk is full, persistLastWrite deletes the file that reserves disk space, and retries.
+// persistLastWrite makes the last complete write durable by writing it again.
 func (f *recovery) persistLastWrite() error {
 	err := f.rewriteLastWrite(f.newBuffer())
 	if !vfs.IsNoSpace(err) || !f.hasReserve {
 		return err
 	}
+	// On a copy-on-write file system, even overwriting needs free space. Delete the file that reserves disk space, and retry.
 	f.hasReserve = false
 	if err := f.fs.Remove(filepath.Join(f.dir, reserveName)); err != nil {
 		return err

@@ -494,10 +494,9 @@ func (p *preparer) removeFiles(segs []*segment) error {
 	return nil
 }
 
-// wantsToRecycle reports whether the file of the obsolete segment seg should be reused for the next segment. Reuse has a cost, because
-// the file must be filled with zeros. Files are not reused if Options.Synchronous is set or the average write is large. The caller
-// holds mu.
+// wantsToRecycle reports whether the file of an obsolete segment should be reused for the next segment. The caller holds mu.
 func (p *preparer) wantsToRecycle(seg *segment) bool {
+	// A reused file must be filled with zeros. That pays off only if a new file would be filled with zeros too.
 	writesZeros := !p.options.Synchronous && p.averageWrite < largeWrite
 	return writesZeros && p.recycled == "" && seg.size == p.nextSize
 }
@@ -519,8 +518,8 @@ func (p *preparer) close() error {
 	p.fileMu.Lock()
 	defer p.fileMu.Unlock()
 	var err error
-	// Remove the obsolete segments now if one of them may be damaged, because a damaged segment would make the next Open fail. Intact
-	// obsolete segments can stay, because the next Open removes them.
+	// Obsolete segments can normally be left for the next Open to remove. But a damaged one would make Open fail, so in that case
+	// remove them now.
 	if slices.ContainsFunc(p.obsolete, func(seg *segment) bool { return seg.suspect }) {
 		err = p.removeFiles(p.obsolete)
 		p.obsolete = nil

@@ -36,8 +36,8 @@ type recovery struct {
 	lastWriteStart int64
 	// torn is true if an incomplete write has left sectors on disk.
 	torn bool
-	// lastTouched is the position in the slice segments of the last segment that contains sectors of an incomplete write. If there is
-	// no incomplete write, it equals lastUsed.
+	// segments[lastTouched] is the last segment that an incomplete write has reached. Without such a write, lastTouched equals
+	// lastUsed.
 	lastTouched int
 	hasReserve  bool   // the reserve file exists
 	hasEndFile  bool   // the file of the end record exists; its content can be invalid
@@ -100,9 +100,7 @@ func (f *recovery) openSegments(numbers []uint64, flag int) error {
 	return nil
 }
 
-// listSegments returns the numbers of the segments in ascending order. If there is a gap in the
-// numbers, it returns only those after the last gap, and adds the older segments to f.leftovers.
-// checkComplete later verifies that the log does not need these segments.
+// listSegments returns the numbers of the log's segments, consecutive and in ascending order. It adds unneeded files to f.leftovers.
 func (f *recovery) listSegments() ([]uint64, error) {
 	names, err := f.fs.ReadDir(f.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -133,6 +131,7 @@ func (f *recovery) listSegments() ([]uint64, error) {
 	for afterGap > 0 && numbers[afterGap-1]+1 == numbers[afterGap] {
 		afterGap--
 	}
+	// checkComplete later verifies that the log does not need these older segments.
 	for _, n := range numbers[:afterGap] {
 		f.leftovers = append(f.leftovers, segmentPath(f.dir, n))
 	}
@@ -233,9 +232,10 @@ func (f *recovery) readSegment(seg *segment, buf []byte) error {
 	}
 }
 
-// checkTail detects lost sectors that would otherwise silently shorten the log. If write N is the last complete write, only zeros and
-// parts of an interrupted write N+1 may follow it. Anything else is an error. For example, a sector of write N+2 proves that write N+1
-// was acknowledged and later damaged.
+// checkTail makes sure that the apparent end of the log is not caused by damage.
+//
+// After the last complete write N, only zeros and parts of write N+1 may follow. A sector of write N+2 would prove that N+1 was once
+// complete and acknowledged.
 func (f *recovery) checkTail(buf []byte) error {
 	for i := f.lastUsed; i < len(f.segments); i++ {
 		seg := f.segments[i]

@@ -42,8 +42,7 @@ func (p *preparer) allocateReserve() error {
 	return nil
 }
 
-// useReserve turns the preallocated spare file into the next log segment. Despite the preallocation, this can fail for lack of space on
-// a copy-on-write file system or with a disk quota. useReserve then deletes the file to free its space.
+// useReserve turns the preallocated spare file into the next log segment.
 func (p *preparer) useReserve() (*segment, error) {
 	path := filepath.Join(p.dir, reserveName)
 	f, err := p.fs.OpenFile(path, os.O_RDWR)
@@ -53,6 +52,7 @@ func (p *preparer) useReserve() (*segment, error) {
 	seg, err := p.publishReserve(f, path)
 	switch {
 	case vfs.IsNoSpace(err):
+		// With copy-on-write or a disk quota, even a preallocated file can lack space. Delete the file to free some.
 		err = errors.Join(err, f.Close(), p.fs.Remove(path))
 	case err != nil:
 		return nil, errors.Join(err, f.Close())
@@ -63,14 +63,14 @@ func (p *preparer) useReserve() (*segment, error) {
 	return seg, err
 }
 
-// publishReserve turns the file that reserves disk space into a log segment. A crash may have left this file too short, which Open
-// would report as damage. So the file is first extended to its full size.
+// publishReserve turns the file that reserves disk space into a log segment.
 func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
 	size := max(p.options.Reserve, minSegmentSize)
 	allocated, err := f.Size()
 	if err != nil {
 		return nil, err
 	}
+	// A crash may have left the file too short. Open would report a short segment as damaged.
 	if allocated < size {
 		if err := f.Allocate(0, size); err != nil {
 			return nil, err

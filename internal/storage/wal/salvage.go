@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// EntriesAfter salvages entries from the damaged log in dir. It returns the consecutive entries after the position start. It skips
-// damaged writes and segments. It stops at the first entry that is missing, or that cannot be proved to follow the previous entry. It
-// changes no file, and keeps the result in memory.
+// EntriesAfter salvages the consecutive entries after the given position from a damaged log. It changes no file.
+//
+// It reads past damage, but stops at the first entry that cannot be proved to follow the previous one.
 func EntriesAfter(fs vfs.FS, dir string, start Position) ([]Entry, error) {
 	names, err := fs.ReadDir(dir)
 	if err != nil {
@@ -42,7 +42,8 @@ type salvage struct {
 	logCommit uint64
 	// committed is how many of the salvaged log entries are known to be committed. These are entries[:committed].
 	committed uint64
-	// replacedStart is true while the log's entry at start.Index has a term other than start.Term. No entries are collected meanwhile.
+	// replacedStart is true while the log disagrees with the requested start position: it has another term at that index. No entries
+	// are collected meanwhile.
 	replacedStart bool
 }
 
@@ -162,8 +163,8 @@ func (s *salvage) add(r intactRecord) {
 	case r.kind == kindState:
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
-		// A snapshot at s.start proves that this log contained the entry at s.start. So the entry that follows can be trusted, whatever
-		// its term is.
+		// A snapshot at the requested start position proves that this log contained that very entry. So the next entry can be trusted,
+		// whatever its term.
 		if isStart && len(s.entries) == 0 {
 			s.inSync = true
 		}
@@ -223,8 +224,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// A damaged part of the log may have overwritten the previous entry. That entry can still be trusted if it is committed, or has the
-	// same term as the new entry.
+	// If the scan has skipped damage, the skipped writes may have replaced the previous entry. That is impossible if the previous entry
+	// is committed, or has the same term as this one.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

@@ -4,8 +4,8 @@ package backoff
 
 import "time"
 
-// Next returns the pause after another failure, which is twice the previous pause. The parameter last is the previous pause, or 0
-// after a success. The parameters first and limit are the minimum and the maximum of the result.
+// Next returns the pause after another failure: twice the previous pause, clamped to [first, limit]. After a success, pass 0 as the
+// previous pause.
 func Next(last, first, limit time.Duration) time.Duration {
 	return min(max(Doubled(last, 1, limit), first), limit)
 }

@@ -45,7 +45,9 @@ type Options struct {
 	// the child's process group. It is not called on Windows.
 	OnStopping func()
 	// Finish, if not nil, lets the child process finish its work after the first SIGINT or SIGTERM. Run does not forward that signal,
-	// but calls Finish in another goroutine. Finish has no effect unless BeforeStop is set too.
+	// but calls Finish in another goroutine.
+	//
+	// Set BeforeStop too, or Ctrl-C can go directly to the child.
 	Finish func()
 	// Reloads means that the child process handles SIGHUP and SIGQUIT itself, for example to reload its configuration. While the child
 	// runs, these signals do not cancel the context that [NotifyContext] returns.

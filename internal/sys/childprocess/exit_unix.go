@@ -12,9 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Raise terminates this process with the same signal if Ctrl-C or Ctrl-\ has killed the child process. A calling shell script is then
-// interrupted as if it had run the child directly. In all other cases, Raise does nothing. Call it immediately before exiting with
-// s.Code.
+// Raise makes this process die from Ctrl-C or Ctrl-\ if its child did, so that a calling shell script is interrupted too. Call it just
+// before exiting with s.Code.
 func (s Status) Raise() {
 	if s.keyboard == 0 {
 		return

@@ -17,8 +17,8 @@ type family struct {
 	// marker is an environment variable (NAME=VALUE) that identifies the child process and its descendants. No other process has it. It
 	// can be empty.
 	marker string
-	// These process groups are known not to descend from the started program. Any child of this process outside them counts as an
-	// orphan adopted from the program. A nil map disables this rule.
+	// unrelated lists the process groups that do not descend from the started program. All other children of this process count as the
+	// program's orphans. If the map is nil, none do.
 	unrelated map[int]bool
 }
 

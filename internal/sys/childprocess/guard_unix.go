@@ -33,8 +33,8 @@ const (
 	// markerVariable is the environment variable that passes family.marker to the watchdog process ([guard]). The watchdog uses it to
 	// find the processes to kill.
 	markerVariable = "MARKER"
-	// messageSize is the size in bytes of a message to the guard process, which kills a process group at a deadline. The message
-	// contains that group and deadline. It is small enough for an atomic write to a pipe.
+	// messageSize is the size in bytes of a message to the watchdog process: a process group and a deadline. It is small enough for an
+	// atomic write to a pipe.
 	messageSize = 16
 	// guardPrecision is the timing tolerance of the guard process, which kills the child process at a deadline. The guard may act this
 	// much too early.
@@ -63,9 +63,10 @@ func RunGuard() {
 	guardAvailable.Store(true)
 }
 
-// newMarker returns an environment variable (NAME=VALUE) that tags one child process. Its descendants inherit the variable, so on Linux
-// they can be found even after their parent has ended. The name is random, so that a nested 'concord lock' does not overwrite the
-// variable.
+// newMarker returns an environment variable (NAME=VALUE) by which a child process and its descendants can be found on Linux, even as
+// orphans.
+//
+// The name is random, so that a nested 'concord lock' does not overwrite it.
 func newMarker() string { return "LOCK_GUARD_" + rand.Text() + "=1" }
 
 // startGuard starts a [guard]: a helper process that kills the child process if this process dies or is suspended. It returns nil if

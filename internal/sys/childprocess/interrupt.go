@@ -121,9 +121,10 @@ func ReleaseHangup() (restore func()) {
 	return i.notifyOptional
 }
 
-// ExitOnSignal makes the process exit on the signals that normally only cancel the context of [NotifyContext], until stop is called.
-// Use it around blocking calls that accept no context, such as a read from a pipe. Before the exit, cleanup is called unless it is nil;
-// deferred functions do not run.
+// ExitOnSignal lets signals such as SIGINT end the process, instead of only canceling the context of [NotifyContext]. This lasts until
+// stop() is called. Use it around blocking calls that accept no context.
+//
+// The optional callback runs before the exit. Deferred functions do not.
 func ExitOnSignal(cleanup func()) (stop func()) {
 	i := command.Load()
 	if i == nil {

@@ -29,8 +29,8 @@ const (
 	// remainingTime is how long to wait after the child process has exited, before OnRemaining reports descendants that still run. Some
 	// helper processes exit just after their parent, as in Python's multiprocessing, and need no report.
 	remainingTime = time.Second
-	// A service manager such as systemd sends SIGTERM to both this process and its child. If the child dies first, the stop looks like
-	// a crash. So Run waits up to signalWait for its own signal.
+	// signalWait is how long Run waits for a signal of its own after one has killed the child. systemd sends SIGTERM to both processes,
+	// and the stop must not look like a crash if the child gets it first.
 	signalWait = 200 * time.Millisecond
 )
 

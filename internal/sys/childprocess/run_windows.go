@@ -78,7 +78,7 @@ func assign(job windows.Handle, pid int) error {
 	return os.NewSyscallError("AssignProcessToJobObject", windows.AssignProcessToJobObject(job, process))
 }
 
-// RunGuard does nothing on Windows. No guard process is needed, because a Windows job object kills the children when this process ends.
+// RunGuard does nothing on Windows. No watchdog process is needed, because a job object kills the children when this process ends.
 func RunGuard() {}
 
 // Raise does nothing on Windows, where Ctrl-C also reaches the shell.

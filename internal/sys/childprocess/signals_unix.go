@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	// endSignals are the signals that end a Go program by default. Run forwards them to the child program, except SIGPIPE. It catches
-	// SIGPIPE only so that a write to a closed pipe does not end this process while the child still runs.
+	// endSignals are the signals that end a Go program by default. Run catches them, so that this process does not die before its
+	// child. It forwards all of them except SIGPIPE.
 	endSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE}
 	// quietSignals have no effect on a Go program by default.
 	quietSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGCONT}
@@ -51,8 +51,6 @@ func (p *process) releaseSignals() {
 const repeatedSignal = 50 * time.Millisecond
 
 // forward passes a received signal on to the child process. SIGTERM and terminal signals such as SIGINT go to its whole process group.
-// Other signals go only to the child itself. For example, a server may handle SIGHUP or SIGUSR1, while the same signal would kill its
-// worker processes.
 func (p *process) forward(ctx context.Context, s syscall.Signal) {
 	switch s {
 	case syscall.SIGPIPE:
@@ -83,6 +81,7 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 			return
 		}
 		p.sent[s] = true
+		// Signal only the child. A server may handle SIGHUP or SIGUSR1, while the same signal would kill its worker processes.
 		p.signalProgram(s)
 	}
 }

@@ -58,17 +58,16 @@ func swapHandler(s syscall.Signal, next *action) uintptr {
 	return previous[handler]
 }
 
-// suspendProcess suspends this process with the signal s, and returns after SIGCONT. If wholeGroup is true, it suspends the whole
-// process group. In an orphaned process group, the kernel discards s, so the function returns at once. The calling goroutine must be
-// locked to its thread.
+// suspendProcess suspends this process, or its whole process group, with the given signal. It returns after SIGCONT. The calling
+// goroutine must be locked to its thread.
 func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal) {
 	if !suspendable() {
 		return
 	}
 	restoreDefault(s)
 	defer catchSuspension(signals)
-	// The process must be suspended before this function returns. So send the signal to this thread while it is blocked. Unblocking
-	// then delivers it at once.
+	// Block the signal, send it to this thread, and unblock it. Unblocking delivers it at once, so the function cannot return before
+	// the process is suspended.
 	var blocked, before unix.Sigset_t
 	blocked.Val[0] = 1 << (s - 1)
 	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &before)
@@ -77,5 +76,6 @@ func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal)
 		// This process is in the group, so it gets the signal twice. That is harmless, because SIGCONT discards pending stop signals.
 		_ = unix.Kill(0, s)
 	}
+	// The process is suspended here. In an orphaned process group, the kernel discards the signal instead.
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 }

@@ -54,19 +54,19 @@ func (t *terminal) isClosed() bool {
 	return err != nil
 }
 
-// isShared reports whether other processes of the same shell job may use the terminal while the child program runs. This is the case
-// if this process is part of a pipeline. It is also the case if a script has started this process in the background; standard input is
-// then /dev/null.
+// isShared reports whether other processes of the same shell job may use the terminal while the child runs.
 func (t *terminal) isShared() bool {
 	if t == nil {
 		return false
 	}
+	// In a pipeline, another command such as a pager may need the terminal.
 	for _, fd := range []int{1, 2} {
 		var stat unix.Stat_t
 		if unix.Fstat(fd, &stat) == nil && (stat.Mode&unix.S_IFMT == unix.S_IFIFO || stat.Mode&unix.S_IFMT == unix.S_IFSOCK) {
 			return true
 		}
 	}
+	// If standard input is not the terminal, a script may have started this process in the background.
 	_, err := foregroundGroup(0)
 	return err != nil
 }
