@@ -146,7 +146,7 @@ func TestTargets(t *testing.T) {
 	lookups = nil
 	err := p.run(t.Context(), service.Check{URL: "http://db:2379/", Timeout: time.Minute})
 	if !errors.Is(err, errLocalFailure) || !slices.Equal(lookups, []string{"db"}) || !slices.Equal(dialed, []string{"10.0.0.9:2379"}) {
-		t.Errorf("got the error %v, the lookups %v and connections to %v; want ErrLocal, one lookup and one connection to its result", err, lookups, dialed)
+		t.Errorf("got the error %v, the lookups %v and connections to %v; want errLocalFailure, one lookup and one connection to its result", err, lookups, dialed)
 	}
 }
 

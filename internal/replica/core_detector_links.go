@@ -123,7 +123,8 @@ func (d *detector) tolerance(stuck bool) int {
 
 // grade rates a voter as a possible leader, by its health and by which other voters it can reach. Higher is better.
 //
-// With up to seven voters, the leadership reaches a voter with the best grade in at most two transfers.
+// With up to seven voters, the leadership reaches a voter with the best grade in at most two transfers. This is because
+// each voter of a fully connected majority can reach such a voter.
 type grade int64
 
 const (

@@ -138,7 +138,9 @@ func (s oncePerSchedule) acquireWhileDue(
 
 // runIfDue implements the flag --once-per: it runs the user's program, unless the program has already run in the current period. The
 // function "acquire" must take the lock and store it in h.lock.
-func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan oncePerSchedule, acquire func(context.Context) error, program []string) error {
+func (h *holder) runIfDue(
+	ctx context.Context, s kv.Store, plan oncePerSchedule, acquire func(context.Context) error, program []string,
+) error {
 	last, due, err := plan.mayBeDue(ctx, s) // does not wait for the machine that runs the program
 	if due || retry.Temporary(err) {
 		last, due, err = plan.acquireWhileDue(ctx, s, acquire)

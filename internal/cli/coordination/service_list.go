@@ -91,7 +91,8 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 	}
 	var rows [][]string
 	for _, in := range slices.Concat(selected[0].Instances, selected[0].Crashed) {
-		rows = append(rows, []string{in.ID, in.HostPort(), instanceState(&in), output.OrDash(joinTags(in.Tags)), output.OrDash(explainInstance(&in))})
+		reason := output.OrDash(explainInstance(&in))
+		rows = append(rows, []string{in.ID, in.HostPort(), instanceState(&in), output.OrDash(joinTags(in.Tags)), reason})
 	}
 	for _, in := range selected[0].Stopped {
 		rows = append(rows, []string{in.ID, "-", "disabled", "-", in.Reason + " (not registered)"})
@@ -111,8 +112,8 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 	return err
 }
 
-// explainInstance describes why a service instance is in its current state. If known, it adds the last line that the instance has printed, and
-// the start time of the failure.
+// explainInstance describes why a service instance is in its current state. If known, it adds the last line that the instance has
+// printed, and the start time of the failure.
 func explainInstance(in *service.Instance) string {
 	text, lines := in.Reason, strings.TrimSpace(in.Output)
 	if lines != "" {

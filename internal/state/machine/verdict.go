@@ -75,8 +75,8 @@ func EachWrite(t *kv.Txn, f func(*kv.Op)) {
 	}
 }
 
-// Append adds the schema validation result v to the encoded transaction cmd. It adds nothing if v is the zero value. Call it before
-// appending other trailers, such as the client's identity.
+// Append adds the schema validation result v to the encoded transaction cmd. Call it before appending other trailers,
+// such as the client's identity.
 func (v *Verdict) Append(cmd []byte) []byte {
 	if v.Schemas == 0 && v.Allowance == WithinQuota {
 		return cmd
