@@ -19,8 +19,8 @@ var errRecordTooLarge = errors.New("a revision is larger than its share of the j
 type builder struct {
 	j    *Journal
 	file vfs.File
-	// This field describes the blocks that are already in the file. Its [extent] can be outdated; [builder.snapshot] computes the
-	// current one.
+	// This field describes the blocks that are already written to the file. Its summary of their records ([extent]) can be outdated;
+	// [builder.snapshot] computes the current one.
 	written segment
 	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with errRecordTooLarge.
 	maxSize int64

@@ -109,8 +109,8 @@ func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	return copied
 }
 
-// Missing returns the ranges of records that [Journal.Fill] must still copy from other members. id must be the journal's current
-// [machine.History.ID].
+// Missing returns the ranges of records that this journal lacks. [Journal.Fill] can copy them from other members. id must be the
+// journal's current [machine.History.ID].
 func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 	s, err := j.snapshot()
 	if err != nil {
@@ -120,7 +120,7 @@ func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 		return nil, kv.Errorf(kv.FailedPrecondition, "this member does not have the history %x", id)
 	}
 	for _, g := range s.gaps {
-		// Records of frequent, automatic writes, such as heartbeats, are not required.
+		// Do not report missing records of frequent, automatic writes, such as heartbeats.
 		if !g.expired && g.series.Public() != kv.SeriesBusy {
 			missing = append(missing, ListRequest{ID: id, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
 		}

@@ -115,7 +115,7 @@ func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
 	if err := j.dropAfter(series, kept); err != nil {
 		j.report("cannot remove records of the journal", err)
-		// The wrong records are still on disk, so stop using the files.
+		// The wrong records could not be deleted. Stop using all journal files of this kind, so that queries cannot see them.
 		j.series[series].segments = nil
 	}
 }

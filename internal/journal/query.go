@@ -63,8 +63,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed is the journal position up to which the caller's name may have belonged to someone else. Only later records can count
-	// as the caller's own.
+	// nameFreed is the journal position at which an earlier user or token gave up the caller's name. Only later records can count as
+	// the caller's own.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage

@@ -54,7 +54,8 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 		// The state machine can jump ahead, for example by loading a snapshot. Check that the journal agrees with it on the newest
 		// record.
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
-			// Older records may be wrong too, so delete them all.
+			// The journal disagrees with the state machine about one record. Older ones may be wrong too, so delete all records of this
+			// kind.
 			j.dropContradicted(series, 0)
 		}
 	}

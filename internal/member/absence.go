@@ -92,7 +92,7 @@ func (a *absence) end(ctx context.Context) error {
 	// Guess whether this member was absent so long that the autopilot considered it dead. Use only half of DeadAfter, because this
 	// member notices a lost contact later than the leader does.
 	wasDead := length >= max(r.DeadAfter/2, 3*n.cfg.ElectionTimeout)
-	// Below feature level 3, the cluster does not store why it has removed a member.
+	// Guess the cause of the removal if the cluster has not stored it, as is the case below feature level 3.
 	probablyByAutopilot := r.Cause == machine.RemovedForUnknownCause && wasDead
 	byAutopilot := r.Cause == machine.RemovedWhileAbsent || probablyByAutopilot
 	var addrs []string // where the next start joins again

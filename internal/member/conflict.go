@@ -169,9 +169,9 @@ func (n *Node) endConflict(m kv.Member) {
 
 // conflict describes the clusters that conflict with this one, or returns "". It also reports whether this member must reject writes.
 func (n *Node) conflict() (reason string, reject bool) {
-	// One kind of conflict is a second cluster with the same name and secret.
+	// Check for a second cluster with the same name and secret.
 	reason, reject, _ = n.duplicates()
-	// A disaster recovery can also have split this cluster in two.
+	// Check whether a disaster recovery has split this cluster in two.
 	switch h := n.histories.Conflict(); {
 	case h == nil:
 		return reason, reject
@@ -182,10 +182,10 @@ func (n *Node) conflict() (reason string, reject bool) {
 	}
 }
 
-// duplicates looks at the known clusters with this cluster's name and secret, including running copies of this member. It returns:
-//   - a description of them
+// duplicates looks for other known clusters with this cluster's name and secret, and for running copies of this member. It returns:
+//   - a description of what it has found
 //   - whether this member must reject writes
-//   - whether the only one is a copy of this member
+//   - whether it has found nothing but a copy of this member
 func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {

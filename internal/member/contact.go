@@ -111,7 +111,7 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 		case <-wakeup.After(n.cfg.ElectionTimeout):
 		}
 		for _, p := range n.transport.Peers() {
-			// A peer that is reachable but does not connect back may lack the address.
+			// Send our own address to a peer that we can reach, but that does not connect back. It may not know where to find us.
 			if p.Connected && !p.Inbound {
 				own := &introduction{Cluster: n.machine.Cluster(), Member: n.id, PeerAddrs: n.listedAddrs(n.id), Removed: n.machine.RemovedIDs()}
 				_ = n.callPeer(ctx, p.Addr, contactMessage{Card: new(contacts.Card), Introduction: own}, new(contactMessage)) // the next round retries
@@ -165,7 +165,7 @@ func (c *Config) seekOtherHistory() {
 	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
 	for _, o := range saved.Others {
 		if c.Cluster.Name != "" {
-			// The configured addresses may not reach the other side.
+			// Add the other cluster's addresses as seeds, because the configured seeds may not lead to it.
 			c.Cluster.SeedAddrs = slices.Concat(c.Cluster.SeedAddrs, o.Addrs)
 			c.Cluster.JoinOnly = true
 		}

@@ -20,7 +20,7 @@ const daemonWait = time.Second
 // CaptureErrors records the last few kilobytes that cmd writes to standard error, while still passing them on. To get them, call the
 // returned function once, after the program has exited.
 func CaptureErrors(cmd *exec.Cmd) (end func() string, err error) {
-	// Capture nothing on a terminal, because the program would see a pipe instead.
+	// Capture nothing if standard error is a terminal. Capturing would make the program see a pipe instead of the terminal.
 	if output.IsTerminal(cmd.Stderr) {
 		return func() string { return "" }, nil
 	}

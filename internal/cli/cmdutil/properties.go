@@ -120,7 +120,7 @@ func addAuthorFlags(cmd *cobra.Command) {
 		if err := author.Check(); err != nil {
 			return clierr.Usagef("invalid value for --message: %v; nothing was done", err)
 		}
-		// The client reads the values of both flags from the context, and sends them with each call.
+		// Put --message and --override-schema into the context, so that the client sends them with each call.
 		cmd.SetContext(kv.WithAuthor(cmd.Context(), author))
 		return run(cmd, args)
 	}

@@ -83,7 +83,7 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 		case isTooLarge(err):
 			reason = "it has too many keys"
 		}
-		// As a last resort, commit without requiring that the related keys are unchanged.
+		// As a last resort, commit without guarding against concurrent writes to the keys that the schema check has read.
 		if reason == "" || !p.DropDependence() {
 			return revision, err
 		}

@@ -150,7 +150,7 @@ func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revisio
 			usesAny = true
 		}
 	}
-	// An application has accepted the change if it runs with at least one of the values.
+	// Count the application as having accepted the configuration if it uses at least one of the checked keys.
 	if usesAny {
 		v.accepted++
 	}
@@ -206,7 +206,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// Trust reader.Revision only if the application reports no rejection. It could be a stale number from a previous cluster.
+		// Trust the application's accepted revision only if it reports no rejection. If it has rejected a lower revision, the accepted
+		// one is left over from a previous cluster.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.addRunning(&reader, versions)
 			continue

@@ -50,6 +50,6 @@ func checkSeparate(path, written string) error {
 	if parent, _ := os.Stat(filepath.Dir(cache)); file == cache || os.SameFile(dir, parent) {
 		return fmt.Errorf("use %s as the cache: the command replaces %s", path, written)
 	}
-	// 'concord run --files' would delete a cache file in any directory that it manages.
+	// Reject a cache file in any directory that 'concord run --files' manages, because that command would delete it.
 	return keyfiles.CheckOutside(cache)
 }

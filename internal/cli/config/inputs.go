@@ -84,7 +84,7 @@ func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error
 		if values > 0 {
 			continue
 		}
-		// An empty input can mean that the command that generates it has failed. That is likely for a pipe, and dangerous with --prune.
+		// Reject an empty input if it is a pipe, or if --prune is set. The command that generates the input may have failed.
 		if len(documents) == 0 && len(in.files) > 1 && (prune || isPipe(path)) {
 			return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
 				"Check the command that writes this input. If the layer is meant to be empty, write a comment into its file.")

@@ -20,8 +20,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// compiledSchema is a parsed schema. It validates all keys under a prefix as one document. Values keep the types that they have in the
-// user's configuration file, such as string or number.
+// compiledSchema is a schema together with its parsed rules, ready to validate a whole configuration.
 type compiledSchema struct {
 	kv.Schema
 	rules *keyschema.Schema
@@ -177,7 +176,7 @@ func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Vi
 	tolerated := map[kv.Violation]bool{}
 	for _, v := range s.violations(keyschema.Document{Keys: values}) {
 		_, exists := values[v.Key[len(prefix):]]
-		// With Schema.Strict, nothing can be tolerated: the cluster validates all keys under the prefix on each write.
+		// Tolerate no violations if Schema.Strict is set, because the cluster then validates all keys under the prefix on each write.
 		tolerated[v] = !s.Strict && !c.own[v.Key] && (exists || !strings.HasPrefix(v.Key+"/", c.prefix))
 	}
 	replacesAll := (c.prune || len(values) == 0) && strings.HasPrefix(prefix, c.prefix)

@@ -76,7 +76,8 @@ func (s oncePerSchedule) isDue(ctx context.Context, store kv.KV) (last lastRun, 
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is how long 'lock --once-per' gives another lock holder to start the user's command.
+// startTime is how long the user's command may take to start under 'lock --once-per'. Other clients wait this long before they assume
+// that it has started.
 const startTime = time.Second
 
 // mayBeDue reports whether it is time to run the scheduled command again. The caller need not hold the lock.

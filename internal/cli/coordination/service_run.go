@@ -130,7 +130,8 @@ func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
-			// So far the default address was a guess, such as 127.0.0.1. The member list shows which network to use.
+			// Choose the service's final address, now that the member list shows which network to use. Until now, the default was a
+			// guess, such as 127.0.0.1.
 			s.provisional = false
 			s.instance, err = withAddress(ctx, s.std.Err, s.client, s.requested, members)
 			return err
@@ -307,8 +308,8 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// Give the request a little time to finish after ctx is canceled. An aborted request could still create a registration that
-		// this process cannot remove.
+		// Give the registration request a little time to finish after ctx is canceled. If aborted, it could still create a registration
+		// that this process cannot remove.
 		registering, cancel := retry.WithGrace(ctx, registerGrace)
 		r, err := register(registering, s.std, s.client, s.instance, s.ttl)
 		cancel()

@@ -93,8 +93,8 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	}
 }
 
-// nextHeapLimit returns how long to wait before updating Go's heap limit again. margin is the number of bytes that the process may
-// still allocate. A smaller margin gives a shorter wait.
+// nextHeapLimit returns how long to wait before updating Go's heap limit again. margin is the number of bytes left until the process
+// uses 125% of its memory limit.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }

@@ -27,7 +27,7 @@ func IncreaseTimerSlack() {
 	if threadSlack() != defaultSlack {
 		return
 	}
-	// This is only an optimization, so errors are not reported.
+	// The timer slack is only an optimization, so errors are not reported.
 	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(memberSlack), 0)
 	if errno == syscall.ENOTSUP {
 		executeAgainWithSlack()
@@ -45,7 +45,8 @@ func executeAgainWithSlack() {
 	if threadSlack() != memberSlack {
 		return // the program would execute itself without end
 	}
-	// After the exec, all threads inherit the setting. With cgo, nothing else reaches the threads that Go starts before main.
+	// Re-execute the program, so that all threads inherit the timer slack. With cgo, there is no other way to set it for the threads
+	// that Go starts before main.
 	_ = unix.Exec(program, os.Args, os.Environ())
 }
 

@@ -22,8 +22,10 @@ type stderrGuard struct {
 	outFD, discard int
 }
 
-// crashSafeStderr returns a writer for standard error that keeps a panic from hanging on blocked output; see [stderrGuard]. It is not
-// safe for concurrent use.
+// crashSafeStderr returns a writer for standard error. It is not safe for concurrent use.
+//
+// While a write is blocked, the writer redirects standard error to /dev/null. A panic would otherwise hang when it prints its stack
+// trace; see [stderrGuard].
 func crashSafeStderr() io.Writer {
 	discard, err := unix.Open(os.DevNull, unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

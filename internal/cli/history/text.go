@@ -71,10 +71,11 @@ func changeText(p *cmdutil.Printer, c *kv.KeyChange) string {
 	return first + lifetimeNote(c) + "\n" + rest
 }
 
-// lifetimeNote returns a note to print after a changed key, such as " (with TTL 30s)", or "". The note can name the key's class (such
-// as lock or queue), its lease or TTL, and its expiry.
+// lifetimeNote describes a key's lease or TTL for the output of 'concord history', such as " (with TTL 30s)". It returns "" if there is
+// nothing to say.
 func lifetimeNote(c *kv.KeyChange) string {
 	var parts []string
+	// Label special keys, such as those of a lock or a queue.
 	if class := keyclass.OfChange(c.Prev, c.New); class != "" {
 		parts = append(parts, string(class))
 	}

@@ -130,11 +130,11 @@ func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) 
 	})
 }
 
-// suggestPrefix adds the hint "use --prefix" to notFound if other keys start with the missing key.
+// suggestPrefix adds the hint "use --prefix" to notFound if there are keys below the missing key, such as "app/port" below "app".
 func suggestPrefix(ctx context.Context, std cmdutil.Streams, s kv.KV, r kv.Range, notFound error) error {
 	prefix := string(r.Key)
 	if !strings.HasSuffix(prefix, "/") {
-		// The hint costs an extra request, which would slow down scripts.
+		// In scripts, skip the hint about --prefix, because it costs an extra request.
 		if !output.IsTerminal(std.Err) {
 			return notFound
 		}

@@ -97,7 +97,7 @@ func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 			cluster, maxClusterName)
 	}
 	if saved {
-		// The operator has copied existing keys into the keys directory.
+		// Use the cluster secret and the CA that the operator has copied into the keys directory.
 		return m.ReadKeys()
 	}
 	return setup.NewKeys(cluster, 1)

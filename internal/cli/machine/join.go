@@ -136,7 +136,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	if kv.CodeOf(err) == kv.Exists && m.Service {
 		err = fmt.Errorf("%w; if that is the member of this machine, run 'systemctl stop concord' first", err)
 	}
-	// Continue with the old keys. A member must be able to start while the other members are stopped.
+	// If the join request has failed, continue with the old cryptographic keys. A member must be able to start while the other members
+	// are stopped.
 	if err != nil {
 		if ctx.Err() == nil {
 			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",
@@ -146,7 +147,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	}
 	// Update only the setting "join", so that the operator's edits to other settings survive.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
-	// checkFlags needs these settings if 'concord join' is interrupted and then run again.
+	// Carry over these saved settings. checkFlags needs them if 'concord join' is interrupted and then run again.
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {
 			pending.Settings = pending.Settings.Set(name, saved[name])

@@ -126,7 +126,8 @@ func readSecret(ctx context.Context, api *kubeAPI, name string, version int) (se
 	if err := api.call(ctx, http.MethodGet, "secrets/"+name, nil, &secret); err != nil {
 		return secret, err
 	}
-	// The secret's name is ambiguous: "x-v2" can be version 2 of the Helm release "x", or version 1 of the release "x-v2".
+	// Check the version stored inside the secret, because its name is ambiguous. "x-v2" can be version 2 of the Helm release "x", or
+	// version 1 of the release "x-v2".
 	return secret, checkKeys(versionIn(secret), int64(version), 0)
 }
 

@@ -45,7 +45,7 @@ func get(url string) string {
 
 // memberResponds reports whether a member is running at addr, which may be a client, probe or peer address.
 func memberResponds(addr string) bool {
-	// Just connecting would prove nothing, because a sidecar proxy accepts every connection.
+	// Send a real request. Just connecting would prove nothing, because a sidecar proxy accepts every connection.
 	resp, err := direct.Get("https://" + addr + "/livez")
 	if err == nil {
 		_ = resp.Body.Close() // not needed
@@ -53,7 +53,7 @@ func memberResponds(addr string) bool {
 	_, hasCertificate := errors.AsType[*tls.CertificateVerificationError](err)
 	failure, isNetwork := errors.AsType[*net.OpError](err)
 	sendsAlert := isNetwork && failure.Op == "remote error" // of TLS: the peer port refuses the protocol HTTP
-	// An empty body does not count. The pod's supervisor process sends it while the member is stopped.
+	// Ignore an empty response to /livez. It comes from the pod's supervisor process, which answers while the member is stopped.
 	return err == nil || hasCertificate || sendsAlert || get("http://"+addr+"/livez") != ""
 }
 

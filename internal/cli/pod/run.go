@@ -120,7 +120,7 @@ func (s *supervisor) obstacle(ctx context.Context) string {
 			return "this pod has no data, and waits for the pod " + s.set + "-0"
 		}
 	default:
-		// A pod without data needs the DNS records of the headless service to find an existing cluster.
+		// Wait until the Kubernetes headless service resolves. A pod without data needs DNS to find an existing cluster.
 		if _, err := net.DefaultResolver.LookupHost(ctx, s.domain); err != nil {
 			return "this pod has no data, and waits until DNS resolves " + s.domain
 		}
@@ -244,7 +244,7 @@ func checkKeysVersion() error {
 func checkKeys(given, wanted, newest int64) error {
 	// A secret without a version number has version 1.
 	given = max(given, 1)
-	// Zero means that no particular version was requested.
+	// Skip this check if no particular version was requested (wanted == 0).
 	if wanted != 0 && given != wanted {
 		return clierr.WithHint(fmt.Errorf("the secret for version %d of the keys belongs to another release", wanted),
 			"The names of the releases differ only by -vN. Undo the change of keys.version, or use keys.secretName.")

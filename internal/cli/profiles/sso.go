@@ -80,7 +80,7 @@ func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	if err != nil || slices.ContainsFunc(p.Endpoints, withoutTLS) {
 		return false
 	}
-	// After a restore, the cluster can have a new ID as well as new addresses.
+	// Do not check the cluster ID, because a restore may have changed it.
 	p.ClusterID = ""
 	c, err := connectWithToken(env, *p, "")
 	if err != nil {

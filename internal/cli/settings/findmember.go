@@ -34,8 +34,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 		return err
 	}
 	isRemoved := func(m backup.FoundMember) bool { return m.Removed }
-	// Skip the directories of removed members, except with --leave-on-stop, where every stop removes the member. Restarting that member
-	// with an empty directory could form a second cluster.
+	// Skip the data directories of removed members. With --leave-on-stop, however, every stopped member is removed. It must reuse its
+	// directory, or it could form a second cluster.
 	if !s.Cluster.LeaveOnStop {
 		members = slices.DeleteFunc(members, isRemoved)
 	}
@@ -116,7 +116,7 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 			choices = append(choices, choice{backup.FoundMember{Dir: filepath.Join(s.DataDir, name), Name: name}, port})
 		}
 	}
-	// The ports act as a lock: two processes cannot both take the same choice.
+	// Run the first member whose ports are free. The ports act as a lock, so two processes cannot pick the same member and ports.
 	for _, c := range choices {
 		err := s.listenLocal(c.port)
 		if !posix.IsError(err, syscall.EADDRINUSE) {
@@ -135,7 +135,8 @@ func (s *Member) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil
 	}
-	// A restarted member gets its old ports back, as long as the other local members still hold theirs.
+	// Take the first free pair of ports. A restarted member thus gets its old pair back, as long as the other local members still hold
+	// theirs.
 	for pair := range maxLocalMembers {
 		if err := s.listenLocal(pair); !posix.IsError(err, syscall.EADDRINUSE) {
 			return err

@@ -32,7 +32,8 @@ func (s *Member) reload(level *slog.LevelVar) error {
 	if err == nil && level.UnmarshalText([]byte(text)) != nil {
 		err = fmt.Errorf("invalid value %q for log-level: must be debug, info, warn or error", text)
 	}
-	// The member reloads the certificates and the secret by itself. Read them here only to show errors to the operator at once.
+	// Read the certificates and the cluster secret only to show errors to the operator at once. The member reloads these files by
+	// itself.
 	quiet := slog.New(slog.DiscardHandler)
 	_, clients := s.TLS.server(quiet, s.certificateHosts())
 	_, peers := s.TLS.peers(quiet)

@@ -146,8 +146,8 @@ type Input struct {
 	IsResponse bool
 	// Target is the name under which [Settings].Peers lists the process that has responded. It is empty if Peers is not configured.
 	Target string
-	// Delayed is true if this process was suspended or a query has timed out. It restarts the search for an existing cluster, which may
-	// have been missed; see maxDelays.
+	// Delayed is true if this process was suspended or a query has timed out. The process may then have missed an existing cluster, so
+	// it searches longer; see maxDelays.
 	Delayed bool
 	// SeedsPending is true while a query to a seed address is in progress. It delays forming a one-member cluster, because a slow seed
 	// may belong to an existing cluster.
@@ -189,9 +189,9 @@ type Machine struct {
 	// The flag "started" is set by the first call of Step. The flag "enough" is true while this process could propose a cluster with
 	// the peers that it has found.
 	started, enough bool
-	// delays counts the restarts of the search for an existing cluster, and delayedAt is the time of the last one. The search restarts
-	// if it may have missed a cluster; see [Input.Delayed].
-	delays    int
+	// delays counts how often this process has delayed forming a cluster, to search longer for an existing one; see [Input.Delayed].
+	delays int
+	// delayedAt is when the search for an existing cluster was last extended.
 	delayedAt time.Duration
 	// conflictAt is when this process last observed another process with the same name.
 	conflictAt   time.Duration

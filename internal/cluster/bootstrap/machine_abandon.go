@@ -30,7 +30,7 @@ func (m *Machine) abandon() bool {
 	if own := m.rec.Proposal; m.rec.Phase == Promised && !m.rec.hasAbandoned(own) && m.proposerReplaced(own) {
 		proposal = own
 	}
-	// Also withdraw if another member of a proposed cluster has withdrawn.
+	// Withdraw from a proposed cluster if another of its members has withdrawn.
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		s := m.peers[key].status
 		if s == nil || s.Record.Phase != Promised || !s.Record.hasAbandoned(s.Record.Proposal) {

@@ -182,7 +182,8 @@ func (m *Machine) resolvePromise() bool {
 		m.becomeFree()
 		return true
 	}
-	// Keep waiting, without a timeout. The cluster may already exist, so giving up could make this process a member of two clusters.
+	// Keep waiting for the proposed cluster, without a timeout. It may already exist, so giving up could put this process into two
+	// clusters.
 	m.reportLostProposer(p)
 	return false
 }

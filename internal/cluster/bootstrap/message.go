@@ -34,8 +34,8 @@ type Proposal struct {
 	// History is true if the new cluster records key changes from the start. All founding members that responded must have enabled
 	// [Settings.History]. Old releases (feature level 1) never set this field.
 	History bool `json:"history,omitempty"`
-	// Level is the feature level with which the new cluster starts: the highest one that all responding members accept. Enabling
-	// [Proposal.History] can raise it.
+	// Level is the feature level for the new cluster: the highest one that all responding members accept. The cluster starts at a
+	// higher level if [Proposal.History] requires one.
 	Level uint32 `json:"level,omitempty"`
 }
 

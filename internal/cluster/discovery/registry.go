@@ -117,10 +117,10 @@ func (r *registry) current() (a Announcement, ok bool) {
 	return a, true
 }
 
-// waitsForCluster reports whether this process still waits to become a part of a cluster. It is
-// also true during a [Scan].
+// waitsForCluster reports whether this process is not yet part of a cluster.
 func (r *registry) waitsForCluster() bool {
 	a, ok := r.current()
+	// A process that only scans the network has no announcement of its own, and belongs to no cluster.
 	return !ok || a.ClusterID == 0
 }
 
@@ -159,10 +159,10 @@ func (r *registry) observe(a Announcement, source, from string, age time.Duratio
 	s := Process{Announcement: a, Source: source, From: from, LastSeen: now.Add(-age)}
 	r.mu.Lock()
 	if announces && a.ID == self.ID {
-		// An announcement with this process's own ID is normally just an echo.
+		// An announcement with our own ID is normally an echo of one that we sent. Check whether it can be.
 		contradicts := !self.newer(a) && !a.SameContent(self)
 		if a.newer(self) || contradicts {
-			// This process has never sent that announcement. So a second process is using the same data directory, or a copy of it.
+			// The announcement has our ID, but we never sent it. So a second process is using our data directory, or a copy of it.
 			r.addConflict(Conflict{Kind: DuplicateID, A: self, B: a})
 		}
 		r.mu.Unlock()

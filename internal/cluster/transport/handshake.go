@@ -30,9 +30,9 @@ type hello struct {
 	purpose  uint8
 	cluster  uint64
 	from, to uint64 // to is 0 in a call
-	// The first number changes each time the sender's process restarts.
+	// The incarnation number changes each time the sender's process restarts.
 	//
-	// The second is an ID shared by the sender's three long-lived connections to this peer. It is 0 on a connection for a single stream
+	// The link number is shared by the sender's three long-lived connections to this peer. It is 0 on a connection for a single stream
 	// or call.
 	incarnation, link uint64
 	scope             uint32 // see scopeChecksum

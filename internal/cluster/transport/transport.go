@@ -330,7 +330,7 @@ func (t *Transport) inOtherHistory(id uint64) bool {
 	if len(t.separated) == 0 {
 		return false
 	}
-	// An unknown member may belong to the old cluster, which can still be running.
+	// Treat an unknown member as left out by the recovery. It may belong to the old cluster, which can still be running.
 	unknown := !t.removed[id] && t.findPeer(id) == nil
 	return unknown || slices.Contains(t.separated, id)
 }

@@ -41,8 +41,7 @@ func (s Selector) Check() error {
 func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {
-		// The selector "base" matches only documents that apply to every environment. For example, together with the selector env=prod,
-		// it skips all documents that set "env".
+		// The selector "base" picks the documents that are not restricted to an environment; see [Document.Conditions].
 		if number == i+1 || s.Matches(d) || s == Base && len(d.Conditions(all)) == 0 {
 			selected = append(selected, d)
 		}

@@ -17,8 +17,8 @@ type Layer struct {
 // level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// For each role of this name, such as value or map, this array identifies the last input file that used it. It points to that
-	// file's first matching entry.
+	// latest records which input file has most recently used this name as a value, as a map, and so on. Each element is that file's
+	// first such entry.
 	latest [roles]*layerEntry
 	// These are the entries that a later file can override. For example, the entries at the index asMap are dropped if a later file
 	// defines this name as a map.
@@ -46,8 +46,8 @@ type step struct {
 // replacedBy returns the ways in which a later file can override this name: with a value, null, a list or a map. For example, the map
 // db/port=2 overrides the value db=1.
 func (s step) replacedBy(layer int) []role {
-	// One file may use a name as both a value and a map, as in db=1 and db/port=2. A later file can then override one without removing
-	// the other.
+	// Check how else the same input file uses this name. If it has both db=1 and db/port=2, a later file can override one without
+	// removing the other.
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {
 	case s.role <= asNull && !has(asMap) && !has(asList):

@@ -89,7 +89,7 @@ func (t *tomlTree) names(key unstable.Iterator) (path []*node, err error) {
 
 // open returns the named TOML table or array in parent, and creates it if necessary.
 func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOrigin) (*node, error) {
-	// Whether a TOML table may be extended depends on how it was defined. For example, an inline table cannot be extended.
+	// Reuse an existing TOML table only if it was defined in one of the allowed ways. For example, an inline table cannot be extended.
 	if child := parent.child(name.text); child != nil && slices.Contains(allowed, t.origins[child]) {
 		return child, nil
 	}

@@ -102,7 +102,8 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 // test validates the current value against the subschema of a JSON Schema "if" or "not".
 func (t *visit) test(n *node) result {
 	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
-	// In a condition, a missing property must count as missing, and not as an empty map.
+	// Validation can treat a missing property as an empty map, because the store cannot hold empty maps. Turn this off inside "if" and
+	// "not".
 	t.assumeEmptyMaps = false
 	return t.check(n, t.v, true)
 }

@@ -24,8 +24,7 @@ const (
 	Literal // a number or a boolean
 )
 
-// Key is a key and its value, to be checked against a schema. If the key comes from a configuration file, Key also has the value's type
-// and position there.
+// Key is one configuration entry, such as db/port=5432, to be checked against a schema.
 type Key struct {
 	Name  string
 	Value []byte
@@ -150,7 +149,8 @@ func (k Key) realPath(located []string) (path []string) {
 	for ; first > 0 && len(head) > len(k.Path[first]); first-- {
 		head = head[:len(head)-len(k.Path[first])-1]
 	}
-	// The key may have a prefix that is not in the file. Split that prefix as the schema does.
+	// The key may start with a prefix that is not in the configuration file. Split that prefix into property names according to the
+	// schema.
 	for _, name := range located {
 		if len(head)-len(name) <= len(k.Path[first]) {
 			break

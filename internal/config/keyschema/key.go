@@ -66,10 +66,10 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate returns the JSON path of a key, such as ["db", "port"] for "db/port", or nil if the schema allows none. If it has rejected a
-// candidate path on the way, it also returns the first rejection.
+// locate returns the JSON path of a key, such as ["db", "port"] for "db/port", or nil if the schema allows none. The second result
+// explains the first path that was rejected, even if a later one fits.
 //
-// It must ignore the key's value, so that an invalid value cannot escape to a path without rules.
+// The path must not depend on the key's value. An invalid port could otherwise escape validation under the path ["db/port"].
 func (c *checker) locate(name string) ([]string, *failure) {
 	if name == "" {
 		return []string{}, nil
@@ -89,7 +89,7 @@ func (c *checker) locate(name string) ([]string, *failure) {
 // locateBelow extends a JSON path with the remaining parts of a key. It tries several splits, because "a/b" can be one property name or
 // two.
 //
-// If the boolean result is true, the caller must stop trying other splits, which could hide a typo.
+// If the boolean result is true, the caller must not try another split. Doing so could hide a typo in the key.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -137,7 +137,7 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 			others = append(others, choice)
 		}
 	}
-	// Names that the schema declares rule out all others. The longest name comes first.
+	// If the schema declares some of the candidate names, return only those, longest first.
 	if len(declared) > 0 {
 		return declared, true
 	}

@@ -220,7 +220,8 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	}
 	var cluster kv.ClusterID
 	if available && saved.Subject == c.options.Subject {
-		// Test the permission for all cached keys. The application may have read only some of them before it failed.
+		// Read all cached keys from the cluster, to test the application's read permission. The application may have read only some of
+		// them before it failed.
 		if cluster, err = c.repeat(ctx, saved); err != nil && !retry.Temporary(c.Review(nil, err)) {
 			return nil, err
 		}

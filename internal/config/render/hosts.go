@@ -32,7 +32,8 @@ type host struct {
 
 // begin prepares the DNS cache for a new run of the template. It forgets the hosts that the previous run did not look up.
 func (c *hostCache) begin(afterFailure bool) {
-	// Keep all hosts after a failed run, which may have stopped before looking them up.
+	// Forget old DNS results, unless the template's last run has failed. A failed run may have stopped before it looked up all its
+	// hosts.
 	if !afterFailure || c.earlier == nil {
 		c.earlier = map[string]host{}
 	}

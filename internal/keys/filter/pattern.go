@@ -126,7 +126,8 @@ func classCost(pattern string) int {
 
 // firstCharacter returns the first character of a regular expression, and its length in bytes.
 func firstCharacter(pattern string) (r rune, size int) {
-	// Decode only escapes like \x{10FFFF}. The others stand for code points below 512, which hardly affect the cost estimate.
+	// Decode only escapes like \x{10FFFF}. Other escapes stand for code points below 512, which hardly affect the pattern's estimated
+	// cost.
 	if rest, ok := strings.CutPrefix(pattern, `\x{`); ok {
 		digits, _, closed := strings.Cut(rest, "}")
 		if n, err := strconv.ParseUint(digits, 16, 21); err == nil && closed {

@@ -14,7 +14,7 @@ var ErrReplaced = &kv.Error{Code: kv.OutOfRange, Message: "the cluster was resto
 // CheckRevision returns [ErrReplaced] if the cluster's revision has dropped below one that the caller has seen. Pass any key that the
 // caller may read.
 func CheckRevision(ctx context.Context, s pager.Reader, key []byte, seen kv.Revision) error {
-	// A linearizable read rules out that the member merely lags.
+	// Use a linearizable read, so that a lagging member is not mistaken for a restored cluster.
 	res, err := s.Range(ctx, kv.Range{Key: key, CountOnly: true})
 	if err == nil && res.Revision < seen {
 		return kv.Errorf(kv.OutOfRange, "%w: its revision has decreased from %d to %d", ErrReplaced, seen, res.Revision)

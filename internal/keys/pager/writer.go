@@ -33,7 +33,7 @@ func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		if known := kv.AuthorOf(ctx); known != nil {
 			author = *known
 		}
-		// Refer to the first transaction, so that the history shows all of them as one change.
+		// Link this transaction to the Writer's first one, so that the history shows them as one change.
 		author.Continues = first
 		return w.store.Txn(kv.WithAuthor(ctx, author), t)
 	}

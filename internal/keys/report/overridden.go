@@ -23,7 +23,7 @@ const maxOverriddenBytes = 8 << 10
 func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	newestFirst := func(a, b kv.KeyValue) int { return cmp.Compare(b.ModRevision, a.ModRevision) }
 	size := 0
-	// Recently changed keys matter most, because a deployment may be waiting to hear about them.
+	// Start with the most recently changed keys, in case not all fit. A deployment may be waiting for a report on them.
 	for _, k := range slices.SortedStableFunc(slices.Values(keys), newestFirst) {
 		element := string(k.Key) + overriddenSuffix
 		encoded, _ := json.Marshal(element) // never fails for a string

@@ -45,8 +45,8 @@ func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 // Unpaced undoes [Paced].
 func Unpaced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, nil) }
 
-// InTurn runs the callback, and retries it if the server's rate limit rejects it. While the rate limit is being hit, callbacks that
-// share a [Paced] context run one at a time.
+// InTurn runs a callback that sends requests. While the server's rate limit rejects requests, callbacks that share a [Paced] context
+// take turns and are retried. With any other context, the callback just runs once.
 func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (res R, err error) {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil {

@@ -22,6 +22,8 @@ type Exempt map[string]bool
 type State func(key, end []byte) (bool, error)
 
 // Check returns the schema violations that one batch of a bulk change would cause. The last argument is the state after all batches.
+//
+// It adds to e the keys whose deletion may bypass the schema; see [Exempt.Apply].
 func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
 	schemas := schemasOf(s)
 	if schemas == nil {

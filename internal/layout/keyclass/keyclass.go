@@ -28,7 +28,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	case inQueue(key, k):
 		return kv.ClassQueue
 	case strings.HasSuffix(key, lockkey.LastRun):
-		// Decide by the suffix alone, as the client libraries do. They cannot check the TTL, because watch events do not include it.
+		// Treat every key with this suffix as a lock key, even without a TTL. This matches the client libraries, which cannot see TTLs
+		// in watch events.
 		return kv.ClassLock
 	}
 	if _, ok := lockkey.Name(k.Key, k.Lease); ok {

@@ -54,7 +54,7 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 	case kind == servicekey.Health || kind == servicekey.Retained || kind == servicekey.Crash:
 		return Always
 	case before != nil && before.Lease == 0 || after != nil && after.Lease == 0:
-		// Keys without a lease are usually written by people, for example to disable an instance.
+		// Count a change of a key without a lease as manual. People usually write such keys, for example to disable a service instance.
 		return Never
 	case before != nil && after != nil:
 		return IfSameValue
@@ -65,7 +65,8 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 // routineOfQueue decides whether a change in a work queue was made by a worker rather than by hand; see [Routine].
 func routineOfQueue(before, after *kv.KeyValue) Condition {
 	switch dir, name := path.Split(string(before.Key)); {
-	// A worker always changes a job together with its claim, the key that locks the job.
+	// A change of a job counts as routine only if the job's claim (the key that locks it) changes too. Workers always change both
+	// together.
 	case strings.HasSuffix(dir, queuekey.Jobs) && after == nil:
 		return IfBeforeClaim
 	case strings.HasSuffix(dir, queuekey.Jobs):
@@ -90,7 +91,7 @@ func Intervention(ctx context.Context, message string) context.Context {
 	} else if kv.CallerOf(ctx) == nil {
 		author.Interface = kv.InterfaceEmbedded
 	}
-	// The history never hides a change that has a message.
+	// Make sure that the change has a message, because the history never hides such changes as routine.
 	author.Message = cmp.Or(author.Message, message)
 	return kv.WithAuthor(ctx, author)
 }

@@ -12,7 +12,7 @@ import (
 const LastRun = ".once-per"
 
 // Name returns the name of the lock to which a key belongs. A lock key has the form NAME/LEASE, where LEASE is the ID of the key's own
-// lease. NAME may contain slashes.
+// lease. So a key of the lock "a/b" is not mistaken for one of the lock "a".
 func Name(key []byte, lease kv.LeaseID) (name string, ok bool) {
 	i := bytes.LastIndexByte(key, '/')
 	if i < 1 || lease == 0 {

@@ -58,8 +58,8 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits checks the extra limits of a schema with the mode "strict": its prefix must stay small, and configuration keys must not
-// expire. Pass all keys under the prefix, including those of locks and jobs.
+// CheckLimits checks the extra limits of a schema with the mode "strict". The number and size of its keys are limited, and
+// configuration keys must not expire. Pass all keys under the prefix, including those of locks and jobs.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {
@@ -70,7 +70,7 @@ func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 			return &kv.Violation{Key: string(op.Key), Rule: "strict", Expected: "a key without a lease or TTL"}
 		}
 	}
-	// The prefix must stay small, because each write scans all its keys.
+	// Limit the number and total size of the keys under the prefix, because each write scans them all.
 	if len(keys) > kv.MaxStrictKeys || size > kv.MaxStrictBytes {
 		expected := fmt.Sprintf("at most %d keys and %d MiB in the prefix", kv.MaxStrictKeys, kv.MaxStrictBytes>>20)
 		return &kv.Violation{Key: prefix, Rule: "strict", Expected: expected}

@@ -89,8 +89,8 @@ func (h *Host) checkRemoval() error {
 	if !isPausedCopy || own == nil || own.Destination == "" {
 		return nil
 	}
-	// Without a stored schedule, a member uses its local backup settings. In a cloned cluster, those may point to the original's
-	// backups.
+	// Refuse to remove the schedule of a cloned cluster. The member would fall back to its local backup settings, which may point to
+	// the original cluster's backups.
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
 		"this cluster is a copy, and would store backups in %s without its paused schedule; nothing was changed", own.Destination),
 		"first remove the setting backup-to from all members, or confirm the schedule if no other cluster uses this destination")

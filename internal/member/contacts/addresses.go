@@ -38,7 +38,7 @@ type Network struct {
 // MachineNetwork returns a [Network] with which a member can follow changes of its host's IP address, or nil. Pass the address of the
 // peer listener.
 func MachineNetwork(listen net.Addr, provisional []netip.AddrPort) *Network {
-	// A listener that is bound to one IP address cannot follow a change.
+	// Require a wildcard listener. One that is bound to a single IP address cannot follow the host to a new address.
 	if tcp, ok := listen.(*net.TCPAddr); !ok || !tcp.IP.IsUnspecified() {
 		return nil
 	}
@@ -138,8 +138,8 @@ func (a *Addresses) Announced(id kv.MemberID) []string {
 	return a.announced[id].Addrs
 }
 
-// Listed returns the peer addresses from a member list that another member has sent, if that list is newer than this member's own.
-// Otherwise it returns nil. Pass this member's applied index. The caller must not change the result.
+// Listed returns the peer addresses from the newest member list that a peer has sent. It returns nil unless that list is newer than the
+// given applied Raft index. The caller must not change the result.
 func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -174,7 +174,7 @@ func (a *Addresses) learn(own, other *Card) {
 			changed = changed || !slices.Equal(next.Addrs, old.Addrs)
 		}
 	}
-	// The peer can have a wrong address for this member, for example after the data directory was copied or rolled back.
+	// Check whether the peer has a wrong address for this member. This can happen after our data directory was copied or rolled back.
 	known := other.Announced[own.Member]
 	isWrong := len(known.Addrs) > 0 && !slices.Equal(known.Addrs, a.own.Addrs)
 	if isWrong && !a.own.newerThan(known) {

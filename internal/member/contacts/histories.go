@@ -269,7 +269,7 @@ func (h *Histories) forget(addrs []string) {
 // abandon records an operator's decision, made at the given time, to give up the clusters that conflict with this one.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
-		// A cluster that has had a leader since the decision is still in use, so do not give it up.
+		// Abandon the peer unless it has reported a leader since the operator's decision. A cluster with a leader is still in use.
 		o.abandoned = o.abandoned || !o.led.After(decided)
 	}
 }
@@ -332,7 +332,8 @@ func (h *Histories) endRound(began time.Time) {
 		if o.abandoned {
 			return o.missed >= silentRounds
 		}
-		// If a peer is the reason why this member rejects writes, silence alone must not end the conflict.
+		// Forget a peer that has been silent for too long, unless we reject writes because of it. Silence does not prove that a split
+		// brain is over.
 		return began.Sub(o.last) > otherExpiry && !stopsWrites(o.Other)
 	})
 	h.update()
@@ -354,8 +355,8 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// The options Rejoin and Keep decide which data survives a conflict. Ignore them if they were set before the conflict was found,
-	// because they may be leftovers.
+	// Record whether the next start may resolve the conflict with the option Rejoin or Keep. An option that is already set does not
+	// count: it may be left over from an earlier start.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

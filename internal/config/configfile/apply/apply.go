@@ -220,7 +220,7 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	for i, key := range keys {
 		found, own := current.KVs[i], p.record.keys[key]
 		wroteLast := own.Version == applyrecord.VersionOf(found)
-		// Stop tracking a key that was deleted, or that we gave up and another client has since overwritten.
+		// Stop tracking a deleted key. Do the same if this configuration has released the key and another client has overwritten it.
 		if found == nil || own.Released && !wroteLast {
 			delete(p.record.keys, key)
 			continue
@@ -250,12 +250,14 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	return nil
 }
 
-// DeleteAsRanges lets the plan delete keys under prefix even if the schema requires them. For example, removing an optional section
-// "tls" also deletes its required key "tls/cert". The caller must have validated the resulting configuration.
+// DeleteAsRanges turns the plan's deletes under prefix into range deletes, which members do not check against the schema. The caller
+// must have validated the resulting configuration.
+//
+// This allows removing an optional section "tls" together with its required key "tls/cert".
 func (p *Plan) DeleteAsRanges(prefix string) {
 	for i := range p.ops {
 		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
-			// Turn the delete into a range delete, which members do not check against the schema.
+			// This range contains only the key itself.
 			op.End = append(bytes.Clone(op.Key), 0)
 		}
 	}
@@ -386,8 +388,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// The key is missing, perhaps because a rejected change was undone. A missing key has no revision, so use the revision of the
-		// configuration's last write.
+		// A missing key has no revision, so use that of the configuration's last write. That write may have deleted the key to undo a
+		// rejected change.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

@@ -20,7 +20,8 @@ type record struct {
 	keys     map[string]applyrecord.Entry
 	// prefix is the key prefix of the current [Request]. The record can also list keys under prefixes that earlier requests have used.
 	prefix string
-	// moved is true if the ownership of a key has changed. The record must then be saved, even if no value changes.
+	// moved forces this list of owned keys to be saved, even if no value changes. It is set, for example, when a key moves to another
+	// configuration.
 	moved bool
 }
 
@@ -44,14 +45,14 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 // "app/db/" does not belong to "app/".
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
-	// If no prefix was recorded, any prefix of the key matches.
+	// If the key's original prefix was not recorded, it is enough that the key starts with r.prefix.
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
 }
 
 // claim reports whether this configuration still owns the key. If so, it records that the key belongs to r.prefix.
 func (r *record) claim(key string, current *kv.KeyValue) bool {
 	e := r.keys[key]
-	// A configuration loses a key if someone deletes the key and creates it again.
+	// The configuration no longer owns a key that someone has deleted and created again.
 	if e.Created != current.CreateRevision {
 		return false
 	}
