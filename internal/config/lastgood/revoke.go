@@ -87,13 +87,14 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 		return result
 	}
 	c.denied, c.unsaved = time.Now(), nil
-	// A denial counts only for the credential with which the cache was saved.
+	// Decide whether this "access denied" error must erase the cache.
 	switch {
 	case errors.Is(err, errEmpty), errors.Is(err, errErased), errors.Is(err, errOtherFile):
 	case other, isRemote && cluster == 0:
 		// Keep the cache: this "access denied" comes from a different or unidentified cluster. The next read tries again to identify
 		// the cluster.
 	case err == nil && saved.Credential != "" && saved.Credential != c.savedWith && saved.Credential != c.credential():
+		// Keep the cache: it was saved with a different credential than the one that was denied.
 	default:
 		c.erase()
 	}
