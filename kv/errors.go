@@ -122,7 +122,7 @@ var (
 		Code:    ResourceExhausted,
 		Message: "no space left for writes; delete keys, compact or raise the limit; nothing was done",
 	}
-	// ErrNoMemory means that fewer than a majority of the voters are below their memory limit. The cluster rejects writes that add data
+	// ErrNoMemory means that at least half of the voters have reached their memory limit. The cluster rejects writes that add data
 	// until memory is free again. Reads, deletes, compactions and the expiry of leases continue.
 	ErrNoMemory = &Error{
 		Code: ResourceExhausted, Err: ErrNoSpace,

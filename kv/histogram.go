@@ -59,8 +59,8 @@ func DurationBucket(d time.Duration) int {
 	if fraction == 1 {
 		return bucket - 1
 	}
-	// Look up where to start the search for the bucket, using the four highest bits of the float's mantissa. The loop then needs at
-	// most two comparisons.
+	// Search the histogram's bucket bounds for the duration. A table, indexed by the top four bits of the mantissa, gives a starting
+	// point that leaves at most two comparisons.
 	at := firstBounds[bits>>48&15]
 	for fraction > octaveBounds[at] {
 		at++

@@ -64,9 +64,12 @@ type HistoryQuery struct {
 	// uses an index; other queries scan the history.
 	Key, End []byte
 	// Audit makes the query include changes of keys that the caller may not read. It needs the right [ManageAuth], and implies
-	// NoValues. If Key is empty, administrative changes are included too.
+	// NoValues.
 	//
-	// Without Audit, callers can still list their own administrative changes: set [HistoryQuery.Own], and add [SeriesAdmin] to Series.
+	// If Key is empty, Audit also includes changes of users, roles, tokens, members and settings.
+	//
+	// Callers can list their own changes of that kind without Audit: set [HistoryQuery.Own], and add [SeriesAdmin] to
+	// [HistoryQuery.Series].
 	Audit bool
 	// Series selects the series; 0 means all.
 	Series Series
@@ -221,8 +224,8 @@ type AdminChange struct {
 
 // HistoryGap is a range of revisions whose records are missing from the history of a member.
 type HistoryGap struct {
-	// Series says which kind of history records is missing, for example [SeriesAdmin]. 0 means all kinds, as with [GapDisabled] and
-	// [GapLost].
+	// Series says which kind of history records is missing, for example [SeriesAdmin]. The gap does not affect other kinds. 0 means all
+	// kinds, as with [GapDisabled] and [GapLost].
 	Series Series
 	// From and To are the first and last missing revision.
 	//
@@ -232,8 +235,8 @@ type HistoryGap struct {
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
 	Reason       GapReason
-	// Holder is the name of another member that has some of the missing records, and HolderAddr is its client address. Repeat the query
-	// there to get them. Both are empty if no such member has responded.
+	// Holder is the name of another member that has some of the missing records in the query's range of revisions. Repeat the query at
+	// its client address, HolderAddr, to get them. Both are empty if no such member has responded.
 	Holder, HolderAddr string
 }
 
@@ -286,8 +289,8 @@ const (
 	// GapMissing: the member lacks the history records because it was absent, its disk was full or too slow, or a file was damaged. The
 	// member copies these records if another member has them.
 	GapMissing
-	// GapLost means that the cluster skipped these revision numbers when it was recovered from a single member. Any changes that the
-	// lost members made at these revisions are gone.
+	// GapLost means that the cluster skipped these revision numbers when it was recovered from a single member. In the recovered
+	// cluster, no key changes at these revisions. Any changes that the lost members made at them are gone.
 	GapLost
 )
 

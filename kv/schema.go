@@ -36,10 +36,19 @@ type Schema struct {
 	Document string
 	// Warn makes the member accept writes that violate the schema. The member only counts and logs the violations.
 	Warn bool
-	// Strict validates all keys under the prefix together, on each write. A write must leave the prefix either valid or empty. Even the
-	// writes that [Schema] lists as exempt are checked, such as range deletions.
+	// Strict makes each write, even a range deletion, validate all configuration keys under the prefix together. The write must leave
+	// keys that match the schema, or none at all. The keys of locks and jobs are not validated. [Author.OverrideSchema] skips the
+	// validation.
 	//
-	// Strict needs feature level 4.
+	// Strict also adds these rules:
+	//   - A configuration key cannot have a lease or TTL.
+	//   - A configuration key cannot be below another one, such as app/db/port below app/db.
+	//   - Numbers must use JSON syntax, and integers cannot have a decimal point or an exponent.
+	//   - If the schema allows several types for a value, "string" is tried last.
+	//   - The keyword "format" is enforced for the formats listed in docs/reference/schemas.md.
+	//   - The prefix is limited to [MaxStrictKeys] and [MaxStrictBytes], including locks and jobs.
+	//
+	// Setting Strict needs feature level 4, and permission to read the whole prefix. It cannot be combined with Warn.
 	Strict bool
 }
 

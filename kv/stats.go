@@ -154,8 +154,9 @@ type MembershipStats struct {
 	// Voters and Learners are the numbers of members with and without a vote. Reached is
 	// the number of voters to which this member is connected, including itself.
 	Voters, Learners, Reached int64
-	// Zones counts the zones that have a member that is allowed to vote. It is 0 if zones are not used. CriticalZones counts the zones
-	// that are a single point of failure: without any one of them, the connected voters would be no majority.
+	// Zones counts the zones that have a voter, or a learner that may be promoted. It is 0 if no member has a zone.
+	//
+	// CriticalZones counts the zones whose loss would leave the connected voters without a majority.
 	Zones, CriticalZones int64
 	// Tolerance is the number of voters that can still fail before the cluster loses its majority. It is -1 unless this member is a leader
 	// with a majority.

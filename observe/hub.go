@@ -27,8 +27,8 @@ type Hub struct {
 // OnPanic before the first observer is added.
 func (h *Hub) OnPanic(f func(name string, panicked any)) { h.report = f }
 
-// OnChange sets a function that is called once immediately, and then after each change of the
-// observers. Its argument is the result of [Hub.Load]. Calls do not overlap.
+// OnChange sets a callback that runs once immediately, and then whenever an observer is added or removed. The callback receives one
+// [Observer] that forwards events to all current observers. Calls do not overlap.
 func (h *Hub) OnChange(f func(*Observer)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

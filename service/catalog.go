@@ -43,10 +43,11 @@ type InvalidKey struct {
 
 // Healthy returns the instances that clients should use:
 //   - Normally, these are the instances that are up.
-//   - During a [Service.MassFailure], failed instances with [Instance.Retained] are included.
-//   - If that gives no instance, those in the state [Unknown] are used.
+//   - During a [Service.MassFailure], failed instances with [Instance.Retained] are included. A failed instance is left out if an
+//     instance that is up has the same address and port.
+//   - If no instance is up or retained, those in the state [Unknown] are used.
 //
-// The result is then narrowed to the instances that have all given tags.
+// The result is then narrowed to the instances that have all given tags. It never contains a disabled instance.
 func (s Service) Healthy(tags ...string) []Instance {
 	healthy := s.filter(func(in *Instance) bool { return in.State == Up || in.Retained })
 	if len(healthy) == 0 {

@@ -70,7 +70,7 @@ func ParseCheck(value []byte) (Check, error) {
 
 // complete validates the health check and fills in its defaults. hostPort is the address of the service instance, or "" if unknown.
 func (c Check) complete(hostPort string) (Check, error) {
-	// Expand a short URL, such as "tcp" or "/health". Without an address, it is rejected below.
+	// Expand a short URL, such as "tcp" or "/health", with hostPort. If hostPort is empty, a short URL is rejected below.
 	switch {
 	case hostPort == "":
 	case c.URL == "tcp", c.URL == "grpc", c.URL == "grpcs", c.URL == "http", c.URL == "https":

@@ -77,7 +77,7 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		}
 	}
 	found := before.Service(name)
-	// Do not derive the result from the deleted keys, because some of those can belong to healthy instances.
+	// Return the IDs of the failed instances. The deleted keys are no guide to these, because some can belong to healthy instances.
 	retained := found.filter(func(in *Instance) bool { return in.Retained })
 	for _, in := range slices.Concat(retained, found.Crashed) {
 		ids = append(ids, in.ID)

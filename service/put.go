@@ -186,8 +186,8 @@ func putOps(in Instance, lease kv.LeaseID, health servicekey.HealthValue) []kv.O
 	r := in.ref()
 	ops := []kv.Op{{Kind: kv.OpPut, Key: r.InstanceKey(), Value: in.Value(), Lease: lease}}
 	if in.Check != nil {
-		// Store a health state too, or the instance would appear as "up" before its first check. A caller relies on this operation
-		// being last.
+		// Store the health check and an initial health state. Without a state, the instance would appear as "up" before its first
+		// check. A caller relies on the health state being the last operation.
 		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: r.CheckKey(), Value: in.Check.value(), Lease: lease},
 			kv.Op{Kind: kv.OpPut, Key: r.HealthKey(), Value: health.Value(), Lease: lease})
 	}
@@ -241,8 +241,8 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	// Test whether the caller may delete the health check. A transaction without conditions never executes
 	// its Failure branch, but the store checks the permissions of both branches.
 	_, err = s.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: r.CheckKey()}}})
-	// We may not delete the health check, so delete the instance instead. Once it is registered again, the leader sees that the check
-	// is older than the instance, and deletes the check.
+	// If the caller may not delete the health check, delete the instance instead. Once the instance is registered again, the check is
+	// older than the instance, so the leader deletes the check.
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		_, err = s.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: instance.Key, Target: kv.CompareMod, Number: int64(instance.ModRevision)}},
@@ -252,8 +252,11 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck returns transaction conditions that hold while the stored instance has the same address and health check as the given one.
-// It returns nil if they already differ, or if read permission is missing.
+// sameCheck decides whether an updated service instance can keep its health state. That requires the same address, port and health
+// check as before.
+//
+// It returns transaction conditions that protect the update against concurrent changes. The result is nil if the health state cannot be
+// kept, or if read permission is missing.
 func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
@@ -311,7 +314,8 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	// Require an unchanged key, so that a delayed duplicate of this request cannot delete a later registration with the same lease.
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	// The service instance may have expired already. In that case, delete the keys that still list it as failed.
+	// The deregistration has not matched, perhaps because the instance's lease has expired. An expiry is recorded as a crash, so delete
+	// the crash record and the saved copy of the instance.
 	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),

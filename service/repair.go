@@ -35,8 +35,8 @@ func (r *Registration) repair(ctx context.Context) error {
 			switch found := res.Ops[i].Range.KVs; {
 			case res.Revision < in.present: // the member lags
 			case len(found) == 0:
-				// The key is gone although our lease is valid. The leader may have removed it after failed health checks, or another
-				// process with the same instance ID may have removed it on exit.
+				// Recreate the service instance's key, which is gone although our lease is valid. The leader may have removed it after
+				// failed health checks, or another process with the same instance ID may have removed it on exit.
 				if err := r.restore(ctx, in); err != nil {
 					return err
 				}

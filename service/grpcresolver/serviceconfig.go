@@ -28,7 +28,7 @@ func serviceConfig(cc resolver.ClientConn, policy string) string {
 
 // defaultServiceConfig returns the JSON that the application has passed to grpc.WithDefaultServiceConfig, or "" if it finds none.
 func defaultServiceConfig(cc resolver.ClientConn) string {
-	// gRPC has no API for this, so read its unexported fields. Other gRPC versions may lack them.
+	// gRPC has no API for reading the default service config, so read its unexported fields. Other gRPC versions may lack them.
 	v := reflect.ValueOf(cc)
 	for _, field := range []string{"cc", "dopts", "defaultServiceConfigRawJSON"} {
 		v = reflect.Indirect(v)

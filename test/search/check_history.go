@@ -75,7 +75,8 @@ type watchBatch struct {
 type expiry struct {
 	key string
 	ttl time.Duration
-	// age is how long the key seemed to live, counted from when its last put or renewal was sent.
+	// age is an upper bound for how long the key lived. It runs from sending the last put or renewal until a read found the key
+	// missing.
 	age time.Duration
 }
 

@@ -174,7 +174,8 @@ func (r *raftChecker) appendQueued(name string, m *raftpb.Message) {
 	}
 	last.copies++
 	r.appends[link] = last
-	// Duplicates can use up the bandwidth, so that the follower never catches up.
+	// Fail if the leader has sent too many copies of the same entries. They can use up the bandwidth, so that the follower never
+	// catches up.
 	if last.copies > maxCopies {
 		r.report.fail("%s has sent the entries after index %d to %v more than %d times", name, last.index, link[1], maxCopies)
 	}

@@ -38,8 +38,8 @@ const (
 	undetectable
 	// disaster is the class of faults that destroy the disks of a majority of the members; see disaster.go.
 	disaster
-	// undetectableDisaster is the class of faults in which a majority of the members silently loses data. The loss can be detected only
-	// while the intact members keep working. The test therefore injects no other fault in the same round.
+	// undetectableDisaster is the class of faults in which a majority of the members loses data without noticing. Only the intact
+	// members can reveal the loss. To keep them working, the test injects no other fault in the same round.
 	undetectableDisaster
 )
 

@@ -71,7 +71,7 @@ func (a *action) checkWhileFailed() {
 
 // checkStatusOfWriter returns an error if a member that has just completed a write reports that the cluster has no majority.
 func checkStatusOfWriter(h kv.Health) error {
-	// A missing leader alone is no error, because the leader may be changing.
+	// Accept a status that has a majority but no leader, because the leader may be changing.
 	if !h.Serving() && h.Up <= h.Voters/2 {
 		return fmt.Errorf("can write, but reports %q", h.Summary)
 	}

@@ -85,7 +85,8 @@ func (m *machine) notify(e event, number int) {
 			return false
 		}
 		t.seen++
-		// An action waits for the n-th occurrence of its event. If the caller passes the number 0, we use our own count.
+		// Fire the trigger at the nth occurrence of its event. The caller can say which occurrence this is, or pass 0 to use the count
+		// in t.seen.
 		return cmp.Or(number, t.seen) == t.n
 	})
 	for _, t := range due {

@@ -92,7 +92,8 @@ func (c *cluster) checkShape() (voters int, err error) {
 		return 0, err
 	}
 	for _, m := range overview.Members {
-		// The cluster status must also show the member as healthy. Until it does, the autopilot may still replace the member.
+		// Return an error while the cluster status lists a running member as faulty (Unacknowledged). The autopilot may still replace
+		// such a member.
 		if running[m.ID] && m.Unacknowledged {
 			return 0, fmt.Errorf("the status says that %s does not work: %s", m.Name, m.Fault)
 		}

@@ -233,7 +233,8 @@ func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (sto
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		last := ticks.Load()
-		// Count short sleeps instead of reading the clock, so that a period without CPU time causes no false alarm.
+		// Measure how long the test makes no progress by counting short sleeps. A clock would keep running while the OS pauses this
+		// process, and make the test look frozen.
 		for still := step; sleep(ctx, step); still += step {
 			if now := ticks.Load(); now != last {
 				last = now

@@ -92,7 +92,7 @@ func (c connection) withTimeout(ctx context.Context, limit time.Duration) (conte
 func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	result, err := c.Store.Txn(ctx, t)
 	if err != nil && c.process != nil && c.process.crashed.Load() {
-		// A real client would never receive the error of a crashed member.
+		// Replace the error of a crashed member, because a real client would never receive it.
 		err = kv.ErrUnavailable
 	}
 	if !c.isTrusted() {

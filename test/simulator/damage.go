@@ -53,8 +53,8 @@ func (s *simulation) stopForDamage() *member {
 	return m
 }
 
-// oldCopy marks a follower whose disk was replaced by an older copy. It must not vote, so it receives only heartbeats from the leader
-// stored here.
+// oldCopy marks a follower whose disk was replaced by an older copy. The follower does not know that it has lost entries, so its vote
+// would be unsafe. The simulator therefore delivers only the heartbeats of oldCopy.leader to it.
 type oldCopy struct {
 	leader *member
 	term   uint64

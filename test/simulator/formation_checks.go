@@ -95,8 +95,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// Skip a cluster whose founder has lost its disk. Its other members may never have learned that it was formed, so they may
-			// join a new one.
+			// Skip a cluster if the server that proposed it has lost its disk. Its other members may never have learned that it was
+			// formed, so they may join a new one.
 			continue
 		}
 		for _, m := range x.Members {

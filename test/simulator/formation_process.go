@@ -35,8 +35,7 @@ type processMemory struct {
 	writing   bool     // a record is being written
 	queue     []func() // events that wait for the end of the write
 	targets   []*queryTarget
-	// The flag "finished" means that the bootstrap has ended. The flag "member" means that it has made this process a founding member
-	// of the cluster.
+	// The flag "finished" means that the bootstrap has ended. The flag "member" means that this process has formed or joined a cluster.
 	finished, member bool
 	joinError        error
 }

@@ -25,7 +25,7 @@ type journalState struct {
 // enableHistory decides at random whether the simulated cluster records a history of its changes.
 func (s *simulation) enableHistory(initial *machine.Machine) {
 	s.journal.random = newRandom(s.options.Seed, "history")
-	// Of the injected bugs, only skipJournalSync needs the history.
+	// In runs with an injected bug, enable the change history only if the bug is skipJournalSync, which needs it.
 	wanted := s.options.Bug == nil && s.journal.random.chance(0.8) || s.bug().replica.skipJournalSync
 	if wanted && s.settings.level >= machine.HistoryLevel {
 		initial.EnableHistory()

@@ -52,8 +52,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Older clusters (below feature level 3) do not record why a member was removed. In a simulation with the autopilot, assume that it
-	// was unreachable.
+	// Below feature level 3, the cause of a removal is unknown. If the autopilot is on, assume that the member was absent: nothing else
+	// removes members in such a simulation.
 	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
 	if wasAbsent {

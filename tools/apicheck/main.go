@@ -224,7 +224,7 @@ func restoreNames(old, current *types.Package) (undo func()) {
 		if !ok || before.IsAlias() {
 			continue
 		}
-		// A rename is compatible only if the old name remains as an alias.
+		// Skip the type unless its old name is now an alias. Without an alias, a rename is a real API change.
 		alias, ok := current.Scope().Lookup(name).(*types.TypeName)
 		if !ok || !alias.IsAlias() {
 			continue

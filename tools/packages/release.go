@@ -44,8 +44,9 @@ func build(path, platform string) (program, error) {
 		return program{}, fmt.Errorf("invalid platform %q: must be GOOS/GOARCH, for example linux/amd64", platform)
 	}
 	fmt.Println("build", platform)
-	// -buildvcs embeds the version from git, and -trimpath keeps local source paths out of the binary.
+	// This flag speeds up the compilation.
 	const faster = "-gcflags=all=-dwarf=false -c=1" // as in .ci/run, so that both share the build cache
+	// -buildvcs embeds the version from git, and -trimpath keeps local source paths out of the binary.
 	cmd := exec.Command("go", "build", "-buildvcs=true", "-trimpath", faster, "-ldflags=-s -w", "-o", path, "./cmd/concord")
 	// Pin the environment variables that affect the binary, so that the build is reproducible.
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+arch, "GOFLAGS=", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOWORK=off")

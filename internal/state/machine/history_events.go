@@ -70,8 +70,8 @@ type Event struct {
 	Admin []byte
 }
 
-// These masks split the first byte of an encoded history event. An event for an administrative change also has a description at its
-// end.
+// These masks split the first byte of an encoded history event. Up to three parts follow that byte, in this order: the timestamps, the
+// command's sender, and the description of an administrative change.
 const (
 	// These bits hold the class of the history record; see [Series].
 	eventSeries = 7

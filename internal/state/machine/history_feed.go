@@ -129,8 +129,8 @@ func (b *Batch) canAppend(next *Batch) bool {
 	return consecutive && !full
 }
 
-// retainChanges keeps recent revisions readable until they have been written to the change history on disk. Call it before a compaction
-// or a restore discards old revisions.
+// retainChanges keeps revisions readable while they wait to be written to the change history on disk. Beyond maxRetainedBytes, the
+// oldest are dropped. Call it before a compaction or a restore discards old revisions.
 func (m *Machine) retainChanges() {
 	m.flushEvents()
 	f := m.feed

@@ -57,7 +57,8 @@ func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 		}
 	}
 	if len(h.Quotas) > maxQuotaPeriods && len(ended) > 1 {
-		// Merge the two oldest finished periods into one that covers all keys.
+		// Shorten the list by merging the two oldest entries for removed quotas. The merged entry gets the empty prefix, which covers
+		// all keys.
 		first := &h.Quotas[ended[0]]
 		first.Prefix = ""
 		first.Last = max(first.Last, h.Quotas[ended[1]].Last)

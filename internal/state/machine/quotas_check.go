@@ -72,8 +72,8 @@ const (
 	// StoresReason lets a queue worker exceed a quota to save the error text of a failed job. Usage may grow to about twice the quota;
 	// see [quotaUse.exceeds].
 	StoresReason
-	// WorksOnJob lets a queue worker use about three times a quota while it processes a job. The extra room is for the job's lock key,
-	// which can be as large as the job; see [quotaUse.exceeds].
+	// WorksOnJob lets a worker process jobs even if the queue has used up its storage quota. The worker must write a lock key, which
+	// can be as large as the job. [quotaUse.exceeds] limits the extra space.
 	WorksOnJob
 	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
 	// results of health checks.

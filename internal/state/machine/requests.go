@@ -48,7 +48,7 @@ type requestResults struct {
 	// The recent request results of each client, indexed by client number. Modify them only through writableWindow, because a snapshot
 	// may still be reading them.
 	windows []*window
-	// ring orders the clients by their last activity. It is also indexed by client number.
+	// ring orders the clients by their last activity. It is indexed by client number.
 	ring []ringLinks
 	// oldestWithResults is the number of the least recently active client whose request results are still retained; 0 means none.
 	oldestWithResults int32

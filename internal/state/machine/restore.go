@@ -179,7 +179,7 @@ func (s *sectionReader) hasSection(tag byte) bool {
 	case tag == tagBackups:
 		return s.version > level2Snapshot
 	case tag > tagBackups:
-		// These sections are optional, so the format version is not enough. Peek at the next byte.
+		// Sections after tagBackups are optional, so peek at the next byte to see whether this one is present.
 		return s.version > level2Snapshot && s.startsWith(tag)
 	}
 	return true

@@ -147,7 +147,7 @@ func (v View) event(k keyRecord, c version, prev bool) (ev kv.Event) {
 // previous returns the version that a key had just before the given change. ok is false if the key did not exist then, or if that
 // revision is compacted.
 func (v View) previous(c version) (p version, ok bool) {
-	// All members must give the same answer, and some may already have freed the compacted version.
+	// Never return a compacted version. Other members may already have freed it, and all members must give the same answer.
 	if c.mod() <= v.compacted {
 		return p, false
 	}

@@ -34,9 +34,9 @@ type compaction struct {
 
 	// The revision at which the next call of removeHistory continues.
 	next kv.Revision
-	// nextVersion is how many key versions of that revision are already done.
+	// nextVersion is how many key versions removeHistory has already processed in its current revision.
 	nextVersion int
-	// withTombstones is true if the tombstones of that revision are freed too.
+	// withTombstones is true if removeHistory frees the tombstones of its current revision.
 	withTombstones bool
 	prunedRevision kv.Revision // last revision that is done except for its tombstones
 
@@ -45,9 +45,9 @@ type compaction struct {
 	dead int64
 	// The slot number of the memory page that compaction is emptying, or 0 for none.
 	evacuating uint32
-	// The position in that page of the next record to move.
+	// The position of the next record to move, in the memory page that compaction is emptying.
 	offset uint32
-	// True if a record could not be moved out of that page.
+	// stuck is true if a record could not be moved out of the memory page that compaction is emptying.
 	stuck bool
 	// If compaction finds no memory page to free, it stops searching for a while. It searches again once there are retryAtDead bytes of
 	// garbage, or compaction has reached retryAtRevision.

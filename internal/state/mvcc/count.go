@@ -93,7 +93,8 @@ const (
 	// countAttempts is how often Store.count tries to get a consistent result while concurrent
 	// transactions create or delete keys.
 	countAttempts = 64
-	// maxCountCorrection is how many revisions Store.count can look back before it falls back to countOld.
+	// Store.count gets a past number of keys by correcting the current number for later creations and deletions. maxCountCorrection is
+	// the most revisions that it corrects for; beyond that, it scans the keys.
 	maxCountCorrection = 1024
 )
 

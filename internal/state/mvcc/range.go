@@ -91,7 +91,7 @@ type selection struct {
 	scanned int64
 }
 
-// find appends the keys that match the request to buffer. It gives up once len(keys) > most.
+// find appends the keys that match the request to buffer. It stops early if their number exceeds the last argument.
 func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVersion, most int) selection {
 	out := selection{keys: buffer}
 	filtered := isFiltered(r)

@@ -53,7 +53,7 @@ func (t *tree) moveLeaf(r ref) bool {
 // moveInner moves an inner node of the tree to newly allocated memory. It returns false if it cannot.
 func (t *tree) moveInner(r ref) bool {
 	n := t.inner(r)
-	// Finding the node's parent requires one of the node's separator keys. A node with a single child has none.
+	// Give up on a node with a single child. It has no separator key, and the search for its parent needs one.
 	if n.count() < 2 {
 		return false
 	}

@@ -196,7 +196,8 @@ func hasDamagedVersion(b []byte) bool {
 	if err := json.Unmarshal(b, &f); err != nil {
 		return false
 	}
-	// Encode the file again with the current version. If it really came from a newer release, its checksum would differ too.
+	// Encode the file again with the current format version, and compare the bytes. A damaged version number differs in one byte. A
+	// file from a newer release also differs in its checksum.
 	f.Format = Format
 	original, err := f.encode()
 	if err != nil || len(original) != len(b) {
@@ -240,8 +241,8 @@ func Save(fs vfs.FS, dir string, f File) error {
 	if err := replace(fs, dir, f); err != nil {
 		return fmt.Errorf("save %s: %w", filepath.Join(dir, Name), err)
 	}
-	// Saving normally reuses the blocks of the previous version, but copy-on-write file systems need new ones. Set space aside for the
-	// next call.
+	// Reserve disk space, so that the next Save works on a full disk. Copy-on-write file systems need new blocks even to overwrite a
+	// file.
 	allocateReserve(fs, dir)
 	return nil
 }
@@ -273,7 +274,7 @@ func replace(fs vfs.FS, dir string, f File) error {
 	// Swap the two files, so that the old one survives under the temporary name. LoadPrevious reads it, and the next Save reuses its
 	// disk space.
 	if err := vfs.Exchange(fs, temporary, path); err != nil {
-		// There may be no old file, or the file system may not support swapping.
+		// Fall back to a plain rename. Exchange fails if there is no old file, or if the file system does not support it.
 		if err := fs.Rename(temporary, path); err != nil {
 			return err
 		}

@@ -51,7 +51,8 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 
 // wasUsed reports whether the data directory has ever belonged to a cluster.
 func wasUsed(fsys vfs.FS, dir string, previous memberfile.File) (bool, error) {
-	// A crash during the first start can also leave a previous version of member.json. So check its content, not just that it exists.
+	// Check the content of the previous member.json. Its mere existence proves nothing, because a crash during the first start can
+	// leave it behind.
 	if previous.ClusterID != 0 || hasDiscarded(previous) {
 		return true, nil
 	}

@@ -44,7 +44,8 @@ func (osFS) OpenFile(name string, flag int) (File, error) {
 
 // restrict sets the mode of a file that is open for writing to fileMode.
 func restrict(f *os.File) error {
-	// Only a file's owner may set its mode. Tolerate that error, because the member's user ID may have changed.
+	// Ignore a permission error. Only a file's owner may set its mode, and the member's user ID may have changed since it created the
+	// file.
 	if err := f.Chmod(fileMode); !errors.Is(err, fs.ErrPermission) {
 		return err
 	}

@@ -29,7 +29,7 @@ func (l *Log) Append(batches ...Batch) error {
 	// Keep one sector free for a truncation record, so that the log can be truncated even on a full disk.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
-		// New entries can be truncated only after a snapshot, so keep room for recording that too.
+		// Keep extra sectors free for a snapshot record. The new entries cannot be truncated without one.
 		spare = 4
 	}
 	if err := l.beginWrite(size, spare); err != nil {

@@ -74,7 +74,7 @@ func (w *writeChecker) addEntry(r record, ops []op) ([]op, error) {
 		return ops, s.corrupt("an entry has no position record")
 	}
 	discontinuous := w.discontinuous || w.lastLocation < 0
-	// The in-memory index is sparse: it stores the file location of only some entries.
+	// Record the file location of only some entries, to keep the in-memory index small.
 	if discontinuous || r.offset-w.lastLocation >= locationSpacing {
 		ops = append(ops, op{kind: kindEntry, location: entryLocation{
 			index: w.nextIndex, term: w.nextTerm, segment: s.segment, offset: r.offset, seq: s.seq, discontinuous: discontinuous}})

@@ -115,15 +115,16 @@ func (f *recovery) checkLength(seg *segment) error {
 	if length < minSegmentSize || length%sectorSize != 0 {
 		return seg.shortened(fmt.Sprintf("no segment has %d bytes", length))
 	}
-	// An intact segment file normally ends with an unused sector.
+	// Find out whether the segment's first write is incomplete or fills the whole file.
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1
-	// A very large first write extends the file, and a crash can undo that extension. A missing unused sector then does not prove
-	// damage.
+	// Accept the segment even if it does not end with an unwritten sector. A very large first write extends the file, and a crash can
+	// undo that extension.
 	if hasNoCompleteWrite || filledByFirstWrite {
 		return nil
 	}
+	// An intact segment file ends with an unwritten sector. Read the last sector to see whether the file was truncated.
 	reader := sectorReader{file: seg.file, path: seg.path, buf: make([]byte, sectorSize)}
 	last, err := reader.sector(seg.sectors() - 1)
 	if err != nil {

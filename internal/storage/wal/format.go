@@ -141,7 +141,8 @@ func decodeHeader(sector []byte, path string) (header, error) {
 	damaged := func(reason string) (header, error) {
 		return header{}, &CorruptError{File: path, Reason: reason}
 	}
-	// The magic bytes, the checksum and the version have the same offsets in all format versions.
+	// Check the magic bytes and the checksum before the format version. This works because all three have the same offsets in every
+	// version.
 	if string(sector[:len(magic)]) != magic {
 		return damaged("the file does not start with the magic bytes of a log segment")
 	}

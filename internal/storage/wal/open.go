@@ -87,8 +87,8 @@ func (f *recovery) repair() error {
 	if err := f.fs.SyncDir(f.dir); err != nil {
 		return fmt.Errorf("sync log directory: %w", err)
 	}
-	// Do not erase a torn write to reuse its space. A failed sync followed by a power failure could bring the erased sectors back, and
-	// they would then look like damage.
+	// After a torn write, continue in a new segment. Erasing the write would be unsafe: after a failed sync and a power failure, its
+	// sectors could reappear and look like damage.
 	if f.torn {
 		for _, seg := range f.segments[f.lastUsed : f.lastTouched+1] {
 			seg.size = seg.used.Load() * sectorSize // no free sectors, so the next write takes a new segment

@@ -240,7 +240,8 @@ func (p *preparer) smallSize() int64 {
 
 // allocate allocates size bytes of disk space for f. It fails unless smallSize bytes remain free on the disk afterwards.
 func (p *preparer) allocate(f vfs.File, size int64) error {
-	// Some space must stay free. Without it, a file system with quotas cannot even overwrite data.
+	// Allocate extra space and release it again, to make sure that some stays free. Without free space, a file system with quotas
+	// cannot even overwrite data.
 	if err := f.Allocate(0, size+p.smallSize()); err != nil {
 		return err
 	}

@@ -131,7 +131,7 @@ func (f *recovery) listSegments() ([]uint64, error) {
 	for afterGap > 0 && numbers[afterGap-1]+1 == numbers[afterGap] {
 		afterGap--
 	}
-	// checkComplete later verifies that the log does not need these older segments.
+	// Treat the segments before a missing segment number as leftovers. checkComplete later verifies that the log does not need them.
 	for _, n := range numbers[:afterGap] {
 		f.leftovers = append(f.leftovers, segmentPath(f.dir, n))
 	}

@@ -70,7 +70,7 @@ func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A crash may have left the file too short. Open would report a short segment as damaged.
+	// Extend the reserve file if a crash has left it too short. Open would report a short segment as damaged.
 	if allocated < size {
 		if err := f.Allocate(0, size); err != nil {
 			return nil, err

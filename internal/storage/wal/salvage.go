@@ -224,8 +224,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// If the scan has skipped damage, the skipped writes may have replaced the previous entry. That is impossible if the previous entry
-	// is committed, or has the same term as this one.
+	// Append the entry only if it is sure to follow the previous one, which a skipped, damaged write could have replaced. A replacement
+	// is ruled out if the previous entry is committed or has the same term.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

@@ -62,7 +62,8 @@ func (a Access) Set(path string) error {
 	return a.setFile(f)
 }
 
-// HasDefaultOwner reports whether the file at path has the owner and group that a new file would get.
+// HasDefaultOwner reports whether the file at path has the owner and group that a new file would get. It ignores the owner if a.UID is
+// set, and the group if a.GID is set.
 func (a Access) HasDefaultOwner(path string) bool {
 	info, fileErr := os.Stat(path)
 	parent, err := os.Stat(filepath.Dir(path))
@@ -74,7 +75,7 @@ func (a Access) HasDefaultOwner(path string) bool {
 		_, newGroup, _ = vfs.Owner(parent)
 	}
 	user, group, known := vfs.Owner(info)
-	// If the caller has chosen an owner or a group, its default does not matter.
+	// Accept the file if the operating system does not report its owner.
 	return !known || (a.UID != nil || user == os.Geteuid()) && (a.GID != nil || group == newGroup)
 }
 

@@ -45,7 +45,7 @@ type Options struct {
 	// the child's process group. It is not called on Windows.
 	OnStopping func()
 	// Finish, if not nil, lets the child process finish its work after the first SIGINT or SIGTERM. Run does not forward that signal,
-	// but calls Finish in another goroutine.
+	// but calls Finish in another goroutine. Finish has no effect on Windows.
 	//
 	// Set BeforeStop too, or Ctrl-C can go directly to the child.
 	Finish func()

@@ -17,8 +17,8 @@ type family struct {
 	// marker is an environment variable (NAME=VALUE) that identifies the child process and its descendants. No other process has it. It
 	// can be empty.
 	marker string
-	// unrelated lists the process groups that do not descend from the started program. All other children of this process count as the
-	// program's orphans. If the map is nil, none do.
+	// unrelated lists the process groups that are known not to descend from the started program. This process adopts the program's
+	// orphans, so a child in any other group counts as such an orphan. A nil map turns this rule off.
 	unrelated map[int]bool
 }
 

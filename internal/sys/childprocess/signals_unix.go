@@ -175,8 +175,7 @@ func (p *process) suspendSelf(by syscall.Signal) {
 		// If only the child got the signal, suspend this process's whole group, as Ctrl-Z would.
 		suspendProcess(by, !p.suspending, p.signals)
 	}
-	// Without a shell with job control, this process is not suspended and never gets SIGCONT. So also resume the child after a short
-	// delay.
+	// Set a timer that resumes the suspended child if no SIGCONT arrives. Only a shell with job control would send that signal.
 	p.resume = time.After(maxPoll)
 }
 

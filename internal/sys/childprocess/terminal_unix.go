@@ -73,8 +73,8 @@ func (t *terminal) isShared() bool {
 
 func (t *terminal) isLent() bool { return t != nil && t.lent }
 
-// checkLent sets t.lent to false if the child program no longer controls the terminal. This happens when the shell takes the terminal
-// back, as it does after SIGSTOP.
+// checkLent updates t.lent, which says that this process has put its child in the terminal's foreground. The shell can take the
+// foreground back at any time, for example after SIGSTOP.
 func (t *terminal) checkLent(group int) {
 	if !t.isLent() {
 		return

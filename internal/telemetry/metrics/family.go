@@ -112,8 +112,8 @@ func (h *histogram) Write(out *dto.Metric) error {
 // nativeSchema is the resolution of native histograms: 2^3 buckets per power of two.
 const nativeSchema = 3
 
-// addNativeBuckets copies the counts of d to p, in the format of a Prometheus native histogram. Between two powers of two, d has nine
-// buckets, but p has only eight. So the first two of the nine are merged.
+// addNativeBuckets copies the counts of a duration histogram to a Prometheus native histogram. Our histogram has extra bucket bounds at
+// 1 ms, 2 ms, 4 ms and so on. The two buckets around each extra bound are merged.
 //
 // Source: Prometheus, "Native Histograms" (specification); client_model, metrics.proto.
 func addNativeBuckets(p *dto.Histogram, d *kv.DurationHistogram) {
