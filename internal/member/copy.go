@@ -47,8 +47,8 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 // isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	if n.cfg.OperatorManaged {
-		// Do not mistake a disaster recovery for an accidental copy. With OperatorManaged, peers do not report recoveries. So assume
-		// one if this is the only member, as it is after a recovery.
+		// A cluster with a single member may result from a disaster recovery, so never treat it as an accidental copy. With
+		// OperatorManaged, there is no better test, because peers do not report recoveries.
 		if len(n.machine.Members()) <= 1 {
 			return false
 		}
@@ -157,7 +157,8 @@ func (n *Node) storedAddrs(id kv.MemberID) []string {
 // copyMark returns the path of a file that marks this data directory as a copy of another one.
 func (n *Node) copyMark(id memberfile.File) string {
 	branches, _ := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir) // the start reports a damaged file
-	// Replacing or recovering the data changes one of these IDs, so that an old mark no longer applies.
+	// The file name contains the member ID and the ID of the last disaster recovery. So the file no longer counts once the data is
+	// replaced or recovered.
 	return filepath.Join(n.cfg.Dir, fmt.Sprintf("copy-of-%x-%x", id.ID, lastRecovery(branches.Recoveries)))
 }
 

@@ -115,7 +115,7 @@ func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peer
 	if !n.cfg.hasPeers() {
 		return
 	}
-	// A random ID is safe, because this process takes no part in Raft.
+	// Connect with a random member ID. This is safe, because this process takes no part in Raft.
 	if err := n.startTransport(memberfile.File{ID: membership.RandomID()}, peers); err != nil {
 		return
 	}

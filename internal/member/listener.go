@@ -54,7 +54,7 @@ func (c *Config) reopenListener() (err error) {
 			return fmt.Errorf("reopen the listener for other members: %w", err)
 		}
 	default:
-		// Let the next start open its own listener at the same address.
+		// Drop the closed listener. The next attempt to start the member opens a new one at the same address.
 		c.PeerListener = nil
 		if c.Cluster.Name != "" {
 			c.Cluster.Listen = l.Addr().String()

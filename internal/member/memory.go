@@ -56,8 +56,8 @@ func (n *Node) neededFullVoter(full bool) memoryReport {
 	case isFullAndNeeded && n.Status().Role != kv.LearnerRole: // older programs would also reject puts for a full learner
 		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
 	case s.NeededPaused != 0:
-		// A voter that the quorum needs has stopped applying entries for lack of memory. With its outdated member list, it may not know
-		// that it is needed, so the leader reports for it.
+		// The leader reports on behalf of a voter that is paused for lack of memory. That voter's member list may be outdated, so it
+		// cannot tell whether the quorum needs it.
 		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
 	}
 	return memoryReport{}

@@ -60,8 +60,8 @@ func (n *Node) publishEntry(ctx context.Context) error {
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
 	pauseErr := n.Backups.PauseCopy(ctx)
 	if pauseErr != nil {
-		// This cluster is a clone, and pausing its backups has failed. Keep the old peer addresses for now, because the next attempt
-		// recognizes the clone by them.
+		// This cluster was cloned from another, and has failed to pause its backups. Leave the original's peer addresses in the member
+		// list, so that a retry can still tell that this is a clone.
 		entry.PeerAddrs = n.listedAddrs(n.id)
 	}
 	return cmp.Or(n.updateEntry(ctx, entry), pauseErr)

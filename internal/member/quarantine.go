@@ -48,10 +48,10 @@ type difference struct {
 // loadDifference restores this member's quarantine after a restart. Pass true if member.json says that the member's data has diverged.
 func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
-	// Do not wait for the data mismatch alarm. This member may apply it late or never.
+	// Restore the quarantine that was saved in member.json. Waiting for the data mismatch alarm is unsafe, because this member may
+	// apply it late or never.
 	if saved {
-		// It is unknown at which log entry the data diverged. So only a matching state hash from the end of the log onward may end the
-		// quarantine.
+		// Stay quarantined until the state hashes match at the end of the log or later. The data may have diverged at any log entry.
 		n.service.difference.index.Store(n.wal.LastIndex())
 	}
 	n.updateQuarantine()
@@ -195,7 +195,7 @@ func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
 		index = d.index.Load()
 		return kv.Index(min(index, n.wal.LastIndex())) // a leader may have removed uncommitted entries
 	}
-	// Do not leave the comparison to the leader. A new leader may not know that this member is quarantined.
+	// This member compares the state hashes itself, because a new leader may not know that it is quarantined.
 	if !consistency.AwaitMatch(ctx, comparedCluster{Node: n}, n.id, from, n.cfg.ElectionTimeout) {
 		return
 	}

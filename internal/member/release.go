@@ -62,8 +62,8 @@ func (n *Node) isNewCopy() bool {
 			foreign++
 		}
 	}
-	// The clone is new if most voters are still listed with the original cluster's addresses. An older clone can have a few such voters
-	// too, if their pods have not started yet.
+	// In a freshly cloned cluster, most voters are still listed with the original cluster's addresses. A few such voters prove nothing,
+	// because a pod can start long after the others.
 	return foreign > voters/2
 }
 

@@ -48,7 +48,7 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 // storesReason reports whether op stores why a queue job has failed. This text is optional: a queue that has reached its quota needs
 // the remaining space for finishing jobs.
 func storesReason(op kv.Op) bool {
-	// Storing the worker's name counts too, because a failure reason can later replace the name.
+	// A worker claims a job by writing its name to a key. Treat that name like a failure reason, because a reason can later replace it.
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0
 	hasText := inClaim || withTTL || bytes.HasSuffix(op.Key, []byte(queuekey.Reason))

@@ -35,7 +35,8 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 			"free some disk space: %w", kv.ErrNoSpace)
 	}
 	return n.admit(size, func() error {
-		// Large values are uploaded separately, and [Node.beginUpload] checks the memory for them.
+		// Skip the memory check if the transaction has large values. They are uploaded separately, and [Node.beginUpload] checks the
+		// memory for them.
 		if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
 			return nil
 		}

@@ -117,8 +117,9 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find converts the time that was passed to [timeline.revisionAt] to a Raft term and a log timestamp. If the time is too old to
-// convert, it returns false, and the timestamp is only a lower bound.
+// find returns the Raft term and the log timestamp of a past time; see [timeline.revisionAt].
+//
+// It returns false if this member has not measured all pauses between the terms since then. The timestamp is then only a lower bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,10 +131,10 @@ func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 		if i == 0 || !term.measured || !l.terms[i-1].measured {
 			return term, t, false
 		}
-		// The log's clock stands still between two terms, so correct t by the length of that pause.
+		// Log timestamps do not advance between two Raft terms. Add the length of that pause to the requested time.
 		t += max(0, term.offset-l.terms[i-1].offset)
 		if t >= term.start {
-			// The moment falls between two terms. Use the start of the later one.
+			// The requested time falls between two Raft terms. Use the start of the later term.
 			return term, term.start, true
 		}
 	}

@@ -138,8 +138,8 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	}
 	measuresResult := t.Reserve != nil && returnsKeys(t)
 	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
-	// The code below reads keys on behalf of these transactions. Check the permissions first, so that an unauthorized caller learns
-	// nothing about the keys.
+	// Measuring the result and registering a service instance both read keys without a permission check. So authorize the caller first,
+	// or it could learn about keys that it may not read.
 	if measuresResult || registers {
 		if err := n.authorizeEarly(ctx, t); err != nil {
 			return kv.TxnResult{}, err

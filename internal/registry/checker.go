@@ -334,7 +334,8 @@ type thresholds struct {
 
 // setDisabled records whether the service instance is in maintenance. Call it after each health check.
 func (t *thresholds) setDisabled(disabled bool) {
-	// Maintenance must not count as downtime, or [service.Check.RemoveAfter] would remove the instance.
+	// Reset the downtime of a service instance while it is disabled for maintenance. Otherwise, [service.Check.RemoveAfter] would
+	// remove the instance.
 	if disabled || t.disabled {
 		t.downSince = time.Now()
 	}

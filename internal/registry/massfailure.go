@@ -110,8 +110,8 @@ func (m *mirror) forgetOld(s *serviceState) {
 	if !s.isMassFailure() {
 		return
 	}
-	// Also check the age of the failures by the timestamps in the log. When a restarted member replays old failures, they look new by
-	// the local clock.
+	// Forget the failures that are old according to the log's timestamps. The local clock is not enough: failures that a restarted
+	// member replays from its log would look new.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(failureWindow.Milliseconds()))
 	s.failures.forget(func(f *failure) bool { return f.revision <= oldest })
 }

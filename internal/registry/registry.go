@@ -63,7 +63,7 @@ type Config struct {
 	DNS *dnsapi.Config
 	// NoChecks disables health checks on this member. The other members then run all health checks.
 	NoChecks bool
-	// Excluded contains further addresses of this member to which health checks must not connect.
+	// Excluded lists addresses to which health checks must not connect. The member's peer and DNS addresses need not be listed.
 	Excluded []string
 
 	listenDNS func(dnsapi.Config, dnsapi.Source) (dnsServer, error)

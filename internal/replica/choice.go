@@ -136,8 +136,8 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// A snapshot that conflicts with the log is usable only if it is newer than all committed entries. An older one may predate a
-	// disaster recovery, and loading it would lose all writes since then.
+	// The log lacks the snapshot's last entry, so accept the snapshot only if it is newer than all committed entries. An older snapshot
+	// may predate a disaster recovery, and loading it would lose all writes since then.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
 	}

@@ -40,7 +40,7 @@ type commitMessages struct {
 // it has done so.
 func (c *Core) delayAppend(m *raftpb.Message) bool {
 	s := &c.commits
-	// This message supersedes any that was held back for the same follower.
+	// Drop any delayed MsgApp for the same follower, because the new message supersedes it.
 	s.delayed = slices.DeleteFunc(s.delayed, func(old *raftpb.Message) bool { return old.GetTo() == m.GetTo() })
 	if len(s.delayed) == 0 {
 		s.sendAt = 0

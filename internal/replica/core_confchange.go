@@ -119,7 +119,7 @@ func (c *Core) failLocalChange(id uint64, err error) {
 func (c *Core) localChangesApplied(ids []uint64, term uint64) {
 	c.conf.local = slices.DeleteFunc(c.conf.local, func(l localChange) bool {
 		applied := slices.Contains(ids, l.id)
-		// A change from an earlier term can no longer be committed.
+		// Fail a pending configuration change from an earlier term, because it can no longer be committed.
 		if !applied && l.term < term {
 			c.respond(ResponseConfChange, l.id, ErrLeaderChanged)
 		}
@@ -193,7 +193,8 @@ func (c *Core) isConfirmed(p *changeProposal) bool {
 	if !p.testProposed {
 		p.testProposed = c.node.Propose(nil) == nil
 	}
-	// Members that the change adds have no log yet, so they do not count as missing.
+	// Count the future voters that have not stored the test entry. Members that are only now being added have no log yet, and are not
+	// counted.
 	missing := 0
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if slices.Contains(voters, id) && pr.Match < p.testIndex {
@@ -220,8 +221,8 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// The change may become safe soon, because voters need time to test their connections after a start or an election. Let the caller
-	// retry if most of them seem to be running.
+	// If most voters seem to be running, let the caller retry the configuration change. After a start or an election, they need time to
+	// test their connections.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending
@@ -286,8 +287,8 @@ func (c *Core) retryLeaveJoint() {
 	}
 	isIdle := c.state.Applied == c.writes.lastIndex && !c.node.HasReady()
 	if isIdle {
-		// raft tries to leave the joint configuration whenever an entry is applied, so give it an empty one.
-		_ = c.node.Propose(nil) // the next Take tries again
+		// Propose an empty log entry. When it is applied, raft tries again to leave the joint configuration.
+		_ = c.node.Propose(nil) // after an error, the next call tries again
 	}
 }
 

@@ -240,7 +240,7 @@ func (d *detector) storesInTime(id uint64) bool {
 		return true
 	}
 	isCurrent := d.within(workLimit, d.peer(id).stored.currentAsOf)
-	// Use the clock that keeps running while this process is suspended, because the member may have stopped meanwhile.
+	// Use d.realNow, which includes the time in which this process was suspended. The other member may have stopped during that time.
 	sentRecently := d.realNow-d.contacts[id].realAt < d.timeouts(workLimit)
 	return isCurrent && sentRecently
 }

@@ -115,7 +115,8 @@ func (d *detector) tolerance(stuck bool) int {
 		if stuck || !majorityStores {
 			return -1
 		}
-		// A majority still stores log entries, so the result must not be negative. That would mean that the majority is lost.
+		// Treat a negative margin as 0, because a majority still stores log entries. A negative tolerance would claim that the majority
+		// is lost.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
 	}
 	return tolerance

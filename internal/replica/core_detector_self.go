@@ -183,7 +183,7 @@ func (d *detector) hasRoom(memoryScarce bool) bool {
 	return storesEntries && !memoryScarce && d.self.departure != Stopping
 }
 
-// ownCondition returns the health of this member, as the last call of the method check has determined it.
+// ownCondition returns this member's health, as last computed by [detector.check].
 func (d *detector) ownCondition() condition { return d.self.report.condition }
 
 // externalFault returns the argument of the last setExternalFault.

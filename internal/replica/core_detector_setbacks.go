@@ -45,8 +45,8 @@ func (d *detector) recentSetbacks(id uint64) setbacks {
 func (d *detector) remainingPause(id uint64) time.Duration {
 	s := d.recentSetbacks(id)
 	pause := backoff.Doubled(firstPause*d.electionTimeout, s.count, maxPause*d.electionTimeout)
-	// Each new leader starts the wait again. In an overloaded cluster, every leader looks slow, and the leadership would otherwise move
-	// constantly.
+	// Restart the pause between leadership transfers whenever a new leader is elected. Otherwise, an overloaded cluster, in which every
+	// leader looks slow, would change leaders constantly.
 	elapsed := time.Duration(d.now - max(s.lastAt, d.roleSince))
 	return max(0, pause-elapsed)
 }

@@ -126,7 +126,8 @@ func (c *Core) peerDown(peer uint64) {
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
 	}
-	// A false alarm is harmless: members that still reach the leader ignore the pre-vote.
+	// Schedule an early campaign. It is harmless if the leader still runs, because members that can reach the leader ignore the
+	// pre-vote.
 	c.election.campaignAt = at + c.campaignOrder(peer)*int64(c.options.HeartbeatInterval)/2
 	c.election.attempts = 0
 	c.checkCampaign()
@@ -179,7 +180,7 @@ func (c *Core) campaign() {
 	if c.wouldBeBadLeader() {
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
-		// Do not hold back forever, because this voter may be the only one with a complete log.
+		// Delay the campaign only for a limited time, because this voter may be the only one with a complete log.
 		if c.now-c.election.leaderlessSince < campaignDelay*int64(c.options.ElectionTimeout) {
 			return
 		}

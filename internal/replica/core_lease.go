@@ -33,7 +33,7 @@ func (c *Core) leaseDuration() int64 {
 
 // wantsLease reports whether this leader should use a read lease.
 func (c *Core) wantsLease() bool {
-	// A stalled disk leads to a leadership transfer, and a lease is unsafe once a transfer has started.
+	// Use no read lease while the disk is stalled. A stall leads to a leadership transfer, during which a lease is unsafe.
 	return c.options.ReadLease && !c.lease.ended && !c.state.DiskStalled
 }
 

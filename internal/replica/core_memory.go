@@ -82,7 +82,8 @@ func (c *Core) setMemory(m Memory) {
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
 	leaderAnnouncesSize := leader != raft.None && leader != c.id && c.peer(leader).memory.size != 0
-	// A leader that does not report its data size runs an older Concord version. It would never send a smaller snapshot.
+	// Do not pause if the leader does not announce its data size. It runs an older Concord version, which would never send a smaller
+	// snapshot.
 	if !leaderAnnouncesSize {
 		return
 	}
@@ -206,7 +207,7 @@ func (c *Core) checkPause() {
 		m.peakSize = m.Size
 	}
 	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool { return id != c.id && slices.Contains(*c.state.withRoom, id) })
-	// A member whose memory is full stops applying entries if the others form a majority without it. The cluster can then keep
+	// A member whose memory is full stops applying entries if a majority of the voters still has room. The cluster can then keep
 	// accepting puts.
 	dispensable := m.Full && c.state.OthersHaveRoom
 	outgrown := m.leaderSize > max(m.Limit, m.Size)
@@ -342,7 +343,8 @@ func (c *Core) skipTo(s SnapshotInfo) {
 	c.writes.hardState.Commit = max(c.state.Commit, s.Index)
 	c.storage.conf = s.ConfState
 	c.storage.startCommit = c.writes.hardState.Commit
-	// The raft library would ignore a snapshot that the log already covers, so restart it from the updated storage.
+	// Restart the raft node from the updated storage. Passing it the snapshot would not work, because raft ignores a snapshot that its
+	// log already covers.
 	if err := c.startRaft(); err != nil {
 		panic(fmt.Sprintf("replica: start raft at snapshot %d: %v", s.Index, err))
 	}

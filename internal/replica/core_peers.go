@@ -45,8 +45,8 @@ type Peer struct {
 	// member, and may predate this leader's election.
 	AbsentFor time.Duration
 	Departure Departure
-	// Unlinked lists the working voters to which this member has a broken link: large messages are lost in at least one direction. It
-	// is empty if the member itself has a fault.
+	// Unlinked lists the healthy voters with which this peer cannot exchange large messages. It is filled in only if Peer.Fault is
+	// NoFault.
 	Unlinked []uint64
 	// CanLead means that the member would be at least as good a leader as the current leader.
 	CanLead  bool

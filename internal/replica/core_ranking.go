@@ -79,7 +79,8 @@ func (c *Core) successor() (best uint64, standing Standing) {
 	return best, standing
 }
 
-// observeLeader counts an unannounced leader change as a failure of the previous leader; see [setbacks].
+// observeLeader counts a leader change as a failure of the previous leader; see [setbacks]. A leader that has announced its shutdown or
+// removal is exempt.
 func (c *Core) observeLeader() {
 	previous, current := c.election.lastLeader, c.state.Leader
 	if current == raft.None || current == previous {

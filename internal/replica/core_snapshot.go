@@ -252,7 +252,8 @@ func (c *Core) readdressSnapshot() {
 	s := c.node.BasicStatus()
 	hasNewerLeader := m.GetTerm() < s.GetTerm() && s.Lead != raft.None && s.Lead != c.id
 	if hasNewerLeader {
-		// This is safe: a snapshot contains only committed entries, which every later leader has too.
+		// Name the current leader as the snapshot's sender. This is safe, because a snapshot contains only committed entries, which
+		// every later leader has too.
 		m.From = new(s.Lead)
 		m.Term = new(s.GetTerm())
 	}

@@ -318,7 +318,7 @@ func (s *State) HasVote(id uint64) bool {
 // FailedAsLeader reports whether this member has a stalled disk or has recently lost the leadership. Pass the current time on the clock
 // of Input.Now.
 //
-// Each member tracks this itself, because a leader that has restarted does not know it.
+// Each member tracks its own failures. The leader may not know of them if it has restarted or runs an older Concord version.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.

@@ -36,8 +36,8 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Record the response even if it is invalid, so that the leader keeps sending entries. They let a follower notice that its log has
-	// diverged; see checkCommitted.
+	// Record a MsgAppResp before validating it, so that the leader keeps sending entries even to a follower whose log has diverged. The
+	// follower needs these entries to notice the divergence; see checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}

@@ -162,8 +162,9 @@ func decodeRaftHeader(e envelope) raftHeader {
 type forwardMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower
-	// In a message without commands, the number 0 asks which batch the leader expects next. Any other number cancels all batches up to
-	// that one.
+	// In a message without commands, this field has a special meaning:
+	//   - stream == 0 asks which batch the leader expects next.
+	//   - stream > 0 cancels all batches up to that number.
 	stream uint64 // numbers the groups that this incarnation forwards in this term, from 1
 	seq    uint64 // see Group.Seq
 	count  uint64 // see Group.Count

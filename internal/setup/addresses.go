@@ -13,6 +13,8 @@ import (
 
 // ChangeAddrs writes a member's new addresses to its settings file and its client profile. After an error, both files are unchanged.
 // The returned function reverts the change.
+//
+// The last two arguments are the profile's old and new endpoint. If the new one is empty, the profile is not changed.
 func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (undo func() error, err error) {
 	paths := []string{l.ProfileFile(cluster), l.SettingsFile()}
 	before := readAll(paths)

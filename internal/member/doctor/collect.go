@@ -173,7 +173,7 @@ func (e *episode) inRetrospect() (problem, next string) {
 		return e.Problem, cmp.Or(e.FirstNext, e.Next)
 	}
 	problem = e.Problem
-	// Use the details from the start of the outage. The latest ones only describe how the member came back.
+	// Describe a member's outage with the details recorded when it began. The latest details only say how the member came back.
 	if _, evidence, found := strings.Cut(e.FirstProblem, " ("); found {
 		problem = e.Subject + " has not responded (" + evidence
 	}

@@ -188,7 +188,7 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	var seen streaks
 	last := time.Now()
 	return func(ctx context.Context) []kv.Finding {
-		// Only the leader checks. A follower that cannot reach other members could itself be partitioned.
+		// Only the leader examines the cluster. A follower that cannot reach other members could itself be partitioned.
 		if !d.leads() {
 			seen = nil
 			return nil

@@ -87,7 +87,7 @@ func (r *Record) setMembers(members []kv.Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !maps.Equal(names, r.names) {
-		// Also replace member IDs by names in the events recorded so far.
+		// Replace member IDs by names in the events that are already recorded.
 		replacer := strings.NewReplacer(pairs...)
 		for i := range r.history.Events {
 			r.history.Events[i].Text = replacer.Replace(r.history.Events[i].Text)

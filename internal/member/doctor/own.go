@@ -151,7 +151,8 @@ func starvation(delays []time.Duration) time.Duration {
 			count++
 		}
 	}
-	// Many short delays count too. One disk write waits for the CPU several times, so they can add up to 100 ms.
+	// One long timer delay shows a lack of CPU time, and so do many short ones. Short delays add up, because a single disk write waits
+	// for the CPU several times.
 	if worst := slices.Max(delays); count >= minLate || worst >= paused {
 		return worst
 	}

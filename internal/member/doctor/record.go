@@ -207,7 +207,7 @@ func (r *Record) since(d time.Duration) (h history) {
 	now := r.lock()
 	defer r.mu.Unlock()
 	within := func(d time.Duration, t int64) bool {
-		// Times in the future come from an earlier run with a wrong clock.
+		// Reject times in the future. They were recorded by an earlier run with a wrong clock.
 		return d > 0 && t >= now-d.Milliseconds() && t <= now+maxClockStep.Milliseconds()
 	}
 	current := map[problem]bool{}

@@ -62,7 +62,7 @@ func summarize(all []kv.Finding) []kv.Finding {
 		id := problemOf(f)
 		periods[id] = join(periods[id])
 		f.Count = len(periods[id])
-		// So far, Millis was the duration of one occurrence. It now becomes the total of all occurrences.
+		// Recompute f.Millis as the total duration of all occurrences of the problem.
 		f.Millis = 0
 		if !slices.Contains(occurrences, f.Kind) {
 			for _, p := range periods[id] {
@@ -134,7 +134,7 @@ func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
 	if cause.Ended != 0 && effect.Ended == 0 {
 		return false
 	}
-	// The times need not match exactly. A crash, for example, is reported only after the restart.
+	// Allow some time between a cause and its effect. A crash, for example, is reported only after the restart.
 	tolerance := wiring.Linger.Milliseconds()
 	causes := slices.Clone(periods[problemOf(cause)])
 	if cause.Ended == 0 {

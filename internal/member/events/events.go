@@ -23,8 +23,8 @@ type Events struct {
 	member uint64 // set by WrapMachine, then read only
 	raft   raftState
 	slow   slowLog
-	// Times contains the times at which recent entries were written to the log and committed. Every
-	// write to the log modifies this data, so it is allocated separately from the other fields.
+	// Times records when recent entries were written to the log and committed. It is allocated separately, so that its frequent updates
+	// do not invalidate the CPU cache lines of the other fields.
 	Times *replica.EntryTimes
 }
 

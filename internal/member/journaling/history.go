@@ -98,8 +98,8 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		return v, subject.CheckKeys(kv.ReadAccess, q.Key, q.End)
 	}
 	if permitted, err := subject.Prefixes(q.Own); err == nil {
-		// Report missing history only for prefixes that the caller may access. If callers ask for their own changes, only write access
-		// counts.
+		// Tell the caller about missing history records only for key prefixes that it may access. A query for the caller's own changes
+		// (q.Own) needs write access.
 		v.Scope = func(prefix string) bool {
 			if !permitted(prefix) {
 				return false

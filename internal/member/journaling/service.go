@@ -115,7 +115,8 @@ func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func(
 	writeState, release := m.Machine.Snapshot()
 	return func(w io.Writer) error {
 		err := writeState(w)
-		// After a crash, replaying the Raft log rebuilds only the journal records after the snapshot. All older ones must be on disk.
+		// Sync the journal, so that all its records up to the snapshot are on disk. After a crash, only newer records can be rebuilt
+		// from the Raft log.
 		m.s.journal.Sync()
 		return err
 	}, release

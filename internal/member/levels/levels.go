@@ -45,8 +45,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// Reject a level below the current one, but only if it is also below 3. Applications written for Concord 0.3.0 request level 3 even
-	// in a newer cluster, and must not fail.
+	// The feature level cannot be lowered. But a request for level 3 or higher is not rejected as too low: applications written for
+	// Concord 0.3.0 request level 3 even in a newer cluster.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}

@@ -240,7 +240,7 @@ func (ms *Membership) proposeConfChange(ctx context.Context, conf replica.ConfCh
 	for {
 		result, err := ms.host.Replica.ProposeConfChange(ctx, conf)
 		temporary := errors.Is(err, replica.ErrChangePending) || errors.Is(err, replica.ErrNoLeader)
-		// A change that is tied to one term comes from the autopilot, which does its own retries.
+		// Do not retry if conf.Term is set. Such a change comes from the autopilot, which does its own retries.
 		if !temporary || conf.Term != 0 {
 			return result, err
 		}

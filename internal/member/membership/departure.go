@@ -61,8 +61,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 		case <-time.After(pause):
 		}
 	}
-	// Before stopping, let the voter that replaces this member copy its change history. For a member that leaves the cluster,
-	// RemoveMember takes care of this.
+	// A learner may have replaced this stopping member as a voter. If so, wait until it has copied this member's change history. (For a
+	// permanent removal, RemoveMember does the waiting.)
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {

@@ -16,8 +16,8 @@ import (
 // NeverVoteFeature names the option NeverVote in error messages.
 const NeverVoteFeature = "a member that never votes"
 
-// PublishPlacement writes this member's zone, and whether it may vote, to the member list. It waits until the cluster has feature level
-// 3. An error stops the member.
+// PublishPlacement writes this member's zone, and whether it may vote, to the member list. It retries after a failure, and waits if the
+// cluster has not reached feature level 3.
 func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	warned := false
 	for {
@@ -51,7 +51,7 @@ func (ms *Membership) isLevelTooLow(err error) bool {
 	if kv.CodeOf(err) != kv.FailedPrecondition {
 		return false
 	}
-	// Rule out a conflict with another cluster. It has the same error code, but must not stop the member.
+	// A conflict with another cluster also causes FailedPrecondition. Return false for it, because it must not stop the member.
 	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Conflict() == nil
 }
 

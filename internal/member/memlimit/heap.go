@@ -27,7 +27,8 @@ const heapWindow = 3 * time.Second
 
 // Needed returns how many bytes the process needs for live Go objects, stacks and the Go runtime.
 //
-// Memory reserved by running requests does not count. The callback returns its size, and is called at most once per garbage collection.
+// It subtracts the bytes that running requests have reserved, which temporary() must return. That callback is slow, so it runs at most
+// once per garbage collection.
 func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
@@ -45,7 +46,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	permanent := func() int64 {
 		// Subtract the memory that running requests have reserved.
 		if n := len(h.samples); n > 0 {
-			// Requests may use less memory than they have reserved. To avoid subtracting too much, stop at the previous measurement.
+			// Requests may use less memory than they have reserved, so live-temporary() can be too low. Use the previous sample as a
+			// lower bound.
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}
 		return max(live-temporary(), 0)

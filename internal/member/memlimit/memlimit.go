@@ -35,7 +35,7 @@ const (
 	// distance is 1/resumeShare of the memory limit.
 	resumeShare = 16
 	// When memory is scarce, old revisions may use at most 1/tightHistory of the memory limit. This keeps memory free for client
-	// connections, which cannot wait for a compaction.
+	// connections. Freeing it only when they need it would be too slow.
 	tightHistory = 16
 	// Writes may briefly exceed [Monitor.Usable] by 1/collectShare of the memory limit. This margin applies while the member runs a
 	// garbage collection to see whether its memory is really full.
@@ -43,8 +43,8 @@ const (
 	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per (memory limit / checkShare) written
 	// bytes.
 	checkShare = 256
-	// When the memory is full, a compaction of all old revisions is only worthwhile if they exceed both of these sizes: (memory limit /
-	// fullHistory), and minHistory bytes.
+	// A member that is out of memory compacts all old revisions, but only if that frees enough. The threshold is max(memory limit /
+	// fullHistory, minHistory) bytes.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )

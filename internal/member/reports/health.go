@@ -76,7 +76,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 // memoryUsage returns the memory limit and the memory use in bytes, and whether the member is out of memory.
 func (rep *Reporter) memoryUsage() (limit, used int64, full bool) {
 	limit, used, full = rep.host.Memory.Usage()
-	// A member can pause far below its memory limit, if the next data to load would not fit.
+	// A member that is paused for lack of memory counts as full. This can happen far below its limit, if the next data to load would
+	// not fit.
 	return limit, used, full || rep.host.Replica.Paused()
 }
 

@@ -130,7 +130,8 @@ func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
 	}
-	// Require read permission even if the stored values are not validated now. Each later write reveals whether they match the schema.
+	// Require read permission even if the caller skips the validation of the stored values. Later writes would still reveal whether
+	// these values match the schema.
 	if err := authorizePrefix(view, s.Prefix); err != nil {
 		return fmt.Errorf("%w: a strict schema needs the permission to read the prefix %q", err, s.Prefix)
 	}

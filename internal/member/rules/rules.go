@@ -44,7 +44,8 @@ func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 	return subject.HiddenPrefixes()
 }
 
-// admit checks that the caller may change the quota or the schema of a key prefix. The string "rule" is used only in error messages.
+// admit checks that the caller may change the quota or the schema of a key prefix. The argument "rule" says which of the two, for error
+// messages.
 func (h *Host) admit(ctx context.Context, rule, prefix string) error {
 	if len(prefix) > kv.MaxRulePrefix {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of %s can have at most %d bytes", rule, kv.MaxRulePrefix)
@@ -89,8 +90,8 @@ func (h *Host) changeQuota(ctx context.Context, c *kv.QuotaChange) (kv.Quota, er
 	return *result.(*kv.Quota), nil
 }
 
-// authorizeCount keeps quotas from revealing key names. A quota's usage is visible in the public metrics, so quotas for "a", "ab", and
-// so on would reveal a name letter by letter.
+// authorizeCount checks that the creator of a quota may read the quota's key prefix. Public metrics can show each quota's usage, so
+// quotas for "a", "ab", and so on would reveal a key name letter by letter.
 func (h *Host) authorizeCount(ctx context.Context, c *kv.QuotaChange) error {
 	removes := c.MaxBytes == nil && c.MaxKeys == nil
 	if removes || strings.HasSuffix(c.Prefix, "/") {

@@ -8,8 +8,8 @@ const (
 	// A watch counts as busy if its last delivery contained several revisions, and its keys change more often than once per
 	// busyInterval.
 	busyInterval = 6 * time.Millisecond
-	// Watches with frequent changes pause between deliveries, to combine more events in one response. The length of the pause is
-	// pausePerWatch times the number of queued watches, but at most maxPause.
+	// A busy watch pauses between deliveries, to combine more events in one response. The pause grows by pausePerWatch for each watch
+	// that is waiting to deliver events, up to maxPause.
 	pausePerWatch = 25 * time.Microsecond
 	maxPause      = 25 * time.Millisecond
 	// minPause is a threshold: if the computed pause between two deliveries is shorter, the watch does not pause at all. This is the

@@ -97,7 +97,7 @@ func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if starting {
-		// The spare worker is now in use, so the queue may start another one.
+		// The standby goroutine has started to work, so the queue may start another one.
 		q.standby = false
 	}
 	switch {

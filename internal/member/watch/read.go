@@ -124,10 +124,10 @@ func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more boo
 	if err != nil || !limit.exceeded() {
 		return events, limit.last, more, err
 	}
-	// The events are large, so the first read has only measured them. Reserve memory and read them again.
 	if h, ok := w.handler.(OrderedHandler); ok { // before the reservation, because the other watches may need this memory
 		r = r.upTo(h.Admit(r.from, r.to))
 	}
+	// The events are so large that deliverRead has only measured them. Reserve memory for them, and then read them again.
 	release, err := w.req.Reserve(w.ctx, limit.memory())
 	if err != nil {
 		return 0, 0, false, err

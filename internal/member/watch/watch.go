@@ -273,13 +273,13 @@ func isClosed(c <-chan struct{}) bool {
 // wait waits for new events, and reports whether the client has asked for a progress notification. If it returns errParked, the caller
 // must stop running the watch.
 func (w *Watch) wait() (progress bool, err error) {
-	// This watch has no goroutine of its own, so it must not block.
+	// A watch without a wake channel has no goroutine of its own. It returns errParked instead of blocking.
 	if w.wake == nil {
 		// Pause a busy watch, so that it delivers several revisions at once.
 		if w.pace.busy {
 			isPaused := w.set.woken.pause(w)
 			if isPaused {
-				// Leave w.state unchanged, so that Wake does not end the pause early.
+				// Do not set w.state to parked, or [Watch.Wake] would resume the paused watch too early.
 				return false, errParked
 			}
 		}

@@ -24,8 +24,8 @@ func isAlertOfClient(err error) bool {
 	return ok && op.Op == "remote error"
 }
 
-// recordUnlessRetried handles a TLS handshake that a client has aborted. It calls record after retryTime, unless the same host has
-// completed a handshake by then. It does not block.
+// recordUnlessRetried calls record() to report an aborted TLS handshake, after waiting retryTime in the background. If the same host
+// completes a handshake meanwhile, the abort was harmless and is not reported.
 func (d *distrust) recordUnlessRetried(remote net.Addr, record func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -130,7 +130,7 @@ func waitForAlert(ctx context.Context, raw net.Conn) {
 
 // logRejection logs a rejected connection.
 func (s *Splitter) logRejection(remote net.Addr, err error) {
-	// Most rejections are harmless, such as those from port scans.
+	// Use the debug level by default. Most rejected connections are harmless, such as port scans.
 	level := slog.LevelDebug
 	if isTLSError(err) {
 		if invalid, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(invalid.UnverifiedCertificates) > 0 {

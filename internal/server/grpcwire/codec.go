@@ -57,7 +57,8 @@ func newBoundedCodec(ops int) *boundedCodec {
 
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// Check every response for reserved memory to release. Even a small one may have needed much memory before it was encoded.
+	// Get the function that releases the response's reserved memory. Do so even for a small response, which may have been large before
+	// it was encoded.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:

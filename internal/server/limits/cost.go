@@ -40,7 +40,7 @@ type cost struct {
 // noteOrigin saves a request's client address for the usage statistics.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
-	// Refresh the saved address only occasionally, to avoid an atomic write on every request.
+	// Update the client's address in the usage statistics only occasionally, to avoid an atomic write on every request.
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
 		slot.Store(new(s.from))
 	}

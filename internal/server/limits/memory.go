@@ -25,7 +25,7 @@ func (l *Limits) watchMemory(ctx context.Context) {
 	limited := l.opts.Stats != nil
 	for {
 		limited = limited && l.limitClientMemory()
-		// Even without a memory limit, a slow client can block the memory pool that all large requests share.
+		// Disconnect slow clients even if the member has no memory limit. They can block the memory pool that all large requests share.
 		l.closeSlowTransfers()
 		l.callers.measure(time.Now())
 		interval := memoryCheckInterval

@@ -40,8 +40,8 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	}
 	m := l.memoryOf(from)
 	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
-	// The JSON gateway needs the memory until it has sent the HTTP response. Return a no-op here; Pool.releaseConn frees the memory
-	// later.
+	// The JSON gateway needs the reserved memory until it has sent the HTTP response. So return a release function that does nothing;
+	// Pool.releaseConn frees the memory later.
 	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
 		return func() {}, nil
 	}

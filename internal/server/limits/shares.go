@@ -144,7 +144,7 @@ func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 // shed closes connections of one client, aiming to free the given number of bytes.
 func (t *connTable) shed(s *callerShare, size int64) (closed int) {
 	if len(s.conns) > closeBatch && int64(len(s.conns))*connMemory > s.largestBytes {
-		// The memory is spread over many small connections, so closing only the largest would not help.
+		// The client's memory is spread over many small connections, so close several of them.
 		closed = t.closeBusy(s.conns, size)
 	} else if t.abort(s.largest) {
 		closed = 1

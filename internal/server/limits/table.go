@@ -127,8 +127,8 @@ func (u *connUsage) bytes() int64 {
 	return connMemory + u.calls.Load()*CallMemory + u.watches.Load()*watchMemory + u.other.Load()
 }
 
-// needsDescriptor reports whether the process is running out of file descriptors, judging by the descriptor number of the new
-// connection.
+// needsDescriptor reports whether the process is running out of file descriptors. That is so if a client connection has received one of
+// the highest numbers, which are reserved for files and peer connections.
 func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 	s, ok := c.(syscall.Conn)
 	if !ok || t.descriptors <= 0 {

@@ -223,7 +223,7 @@ func installChecks(routes *router.Router, path string, checks []check, alone ...
 		}))
 	}))
 	for _, c := range checks {
-		// A check can have a variant that is used when it is requested on its own.
+		// For the path that runs only this health check, prefer the variant with the same name in the list "alone".
 		if i := slices.IndexFunc(alone, func(other check) bool { return other.name == c.name }); i >= 0 {
 			c = alone[i]
 		}

@@ -240,8 +240,9 @@ func checkStrangers(members []participant, tokens []kv.AccessToken) error {
 		"block a stolen machine in the firewall, and remove it again; stop any other machine, and let it join with a new join token")
 }
 
-// share sends the new cluster keys of the key rotation v to the members that lack them. It sends only to members in the local member
-// list; a request cannot add recipients.
+// share sends a key rotation's new cluster secret and CA to the members that lack them. The version identifies the rotation.
+//
+// Only members in the local member list receive them; a request cannot add recipients.
 func (s *service) share(ctx context.Context, v version, skip []string) error {
 	stored, err := s.Files.load()
 	if err != nil {

@@ -25,6 +25,8 @@ func (t *Tables) Deadline(mark uint64) int64 {
 
 // WithDeadlines returns tables in which every access token with a TTL also has a wall-clock deadline. It returns t itself if no
 // deadline is missing.
+//
+// The wall-clock time is in Unix milliseconds. If it is 0 (unknown), no deadlines are added.
 func (t *Tables) WithDeadlines(now kv.Time, wall int64) *Tables {
 	if !t.accessTokens.undated || wall == 0 {
 		return t

@@ -28,7 +28,8 @@ const (
 // Offboarded reports whether a JWT must be refused because it was issued before its user was logged out; see [Tables.LogOut].
 func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	identity := trust.Identity(name)
-	// c.time is slightly later than the logout, because the issuer's clock may be ahead; see issuerClockLead.
+	// Refuse a JWT that was issued up to its user's cutoff time. That time includes a margin, because the issuer's clock may be ahead;
+	// see issuerClockLead.
 	return slices.ContainsFunc(t.cutoffs, func(c cutoff) bool { return issuedAt <= c.time && c.identity == identity })
 }
 

@@ -176,7 +176,7 @@ func (t *Tables) setIssuer(old, next *issuer) error {
 		// The JWT issuer's settings have changed, so end all logins that were accepted under the old settings.
 		t.editRules(func(r *rule) bool {
 			if r.Issuer == old.Name {
-				// Logins refer to their rules by serial number, so a new number invalidates them.
+				// Give the login rule a new serial number. This invalidates the existing logins, which refer to the old number.
 				r.Serial = t.nextNumber()
 			}
 			return true

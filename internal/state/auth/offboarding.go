@@ -46,22 +46,23 @@ type Offboarding struct {
 	Keep []string
 	// Members are the names of the current members.
 	Members []string
-	// Caller is who has asked to revoke the access of [Offboarding.Who]. The credential that Caller used for this request stays valid.
+	// Caller is the client that has requested the offboarding. The credential that it uses for this request is never revoked, even if a
+	// person offboards themselves.
 	Caller Subject
 	// Logins contains the external logins.
 	Logins *LoginTokens
 	// Identities lists the JWT identities of the person or machine that loses access (Offboarding.Who); see [Tables.Identities].
 	Identities []string
-	// Changed lists the credentials and JWT issuers that were created or modified since a time chosen by the operator. If it is not
-	// nil, all others are spared.
+	// Changed, if not nil, limits the revocation to recently created or modified credentials and JWT issuers. It contains their names.
 	//
-	// Host root tokens, join tokens and the credentials of [Offboarding.Who] itself are never spared in this way.
+	// This limit does not protect machines' root tokens, join tokens, or the person's own credentials.
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
 
-	// These sets hold credentials that stay valid, along with all credentials created through them. The first has those that are not in
-	// [Offboarding.Changed], and the second those in [Offboarding.Keep].
+	// These sets list credentials that stay valid. Any credential created through one of them stays valid too.
+	//   - old: the credentials that have not changed recently; see [Offboarding.Changed].
+	//   - kept: the credentials that the operator has exempted; see [Offboarding.Keep].
 	old, kept map[string]bool
 	// redirected contains the recently changed JWT issuers and their login rules. An attacker may have changed these issuers to log in
 	// with forged JWTs.
@@ -222,8 +223,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine):
-				// Keep a credential that was created through a current member's token. Its only link to the person who loses access is
-				// that this person has invited the member.
+				// Keep a credential that was created through the token of a current cluster member. The person who loses access has
+				// only invited that member, and does not own its credentials.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:

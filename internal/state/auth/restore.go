@@ -240,13 +240,13 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 }
 
 // WithUnseen imports roles, credentials and JWT issuers from a former cluster into a copy of t, and lists what it has added. It skips
-// anything that t or the variadic tables contain.
+// anything that exists in t, or in one of the tables passed as "seen".
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
 	seen = append(slices.Clone(seen), t)
-	// Copy an item only if the former cluster alone has it. If another version of the tables has it too, it either still exists or may
-	// have been deleted on purpose.
+	// Import a role or credential only if none of the tables in "seen" has it. Otherwise, it either still exists or may have been
+	// deleted on purpose.
 	unseen := func(has func(*Tables) bool) bool { return !slices.ContainsFunc(seen, has) }
 	note := func(kind, name string) { added = append(added, fmt.Sprintf("%s %q", kind, name)) }
 	existing := func(roles []string) []string {

@@ -37,7 +37,8 @@ func (m *Machine) PauseBackups() {
 // ExtendBackupRetention keeps a restore from shortening how long backups are kept. Pass the newest known backup schedule.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
-		// Copy only the retention from the newer schedule. An attacker may have set its encryption keys.
+		// Copy only the retention settings from the newer backup schedule. Do not copy its encryption keys, because an attacker may
+		// have set them.
 		c.backups.KeepAtLeast(later)
 		m.setBackupSchedule(&c)
 	}

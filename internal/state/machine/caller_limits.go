@@ -122,10 +122,10 @@ func (m *Machine) LeaseCreators() iter.Seq2[string, int64] {
 	return m.shared.leases.Copy().Creators()
 }
 
-// writeCallers writes the snapshot section that contains:
+// writeCallers writes a snapshot section. Each list in it is sorted, and starts with its length. The section contains:
 //   - the setting ProtectLeases (1 byte)
-//   - the limits of the access tokens, as encoded by package auth
-//   - a sorted list of lease creators, each with a sorted list of lease IDs
+//   - the limits of the access tokens, as a byte string encoded by package auth
+//   - a list of lease creators, each with a list of lease IDs
 func (c *stateSnapshot) writeCallers(s *sectionWriter) {
 	s.byte(boolByte(c.config.settings.ProtectLeases))
 	s.bytes(c.access.tables.AppendTokenLimits(nil))

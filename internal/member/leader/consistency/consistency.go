@@ -332,7 +332,8 @@ func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
 // clearAlarm clears a data mismatch alarm after the members' state hashes have matched at the given log index.
 func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
 	from, known := c.clearFrom[a]
-	// A match at an old log index proves nothing, because the data may have diverged later.
+	// Clear the alarm only if the state hashes have matched at a recent enough log index. The data may have diverged after an older
+	// match.
 	if known && matched >= from {
 		c.setAlarm(ctx, a, false)
 	}
@@ -398,13 +399,13 @@ func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.I
 	}
 	slices.Sort(applied)
 	majority := voters/2 + 1
-	// If no majority has responded, this is the lowest index among the responses.
+	// If fewer than a majority of the voters have responded, use the lowest applied index among them.
 	return applied[max(0, len(applied)-majority)]
 }
 
 // indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. The highest is the given index.
 func indexesUpTo(last kv.Index) []kv.Index {
-	// A multiple of HashInterval serves as a fallback, because members keep its hash longer.
+	// As a fallback, round the log index down to a multiple of HashInterval. Members retain their state hashes at these indexes longer.
 	retained := last / HashInterval * HashInterval
 	switch {
 	case last == 0:

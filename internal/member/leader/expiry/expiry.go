@@ -169,7 +169,7 @@ func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-ch
 		case <-timer.C:
 			return nil
 		case <-activity:
-			// The new log entry may have set an earlier deadline, so check again soon.
+			// A log entry was applied, and may make a lease or key expire earlier. So check for expiries again soon.
 			timer.Reset(s.cfg.Interval)
 		}
 	}
