@@ -143,8 +143,8 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout) // the transport removes the deadline of the request
 			defer cancel()
-			// Verify the cluster ID over a separate gRPC connection to the same address. If that reaches a different server than conn
-			// did, the old server is gone and conn is unusable anyway.
+			// Verify the cluster ID over a separate gRPC connection to the same address. It does no harm if the server is replaced in
+			// between, because that also breaks the HTTP connection.
 			if err := c.verify(ctx); err != nil {
 				_ = conn.Close() // it is unused
 				if status.Code(err) == codes.Unauthenticated {

@@ -130,8 +130,8 @@ func (c *connection) currentStream() *combinedStream {
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// While there is no stream, only two calls need the mutex. The first call starts the timer, and the one that reaches
-	// minCallsForStream opens the stream.
+	// While no stream is open, most calls can skip the mutex. Only two calls per streamPeriod need it: the first starts the period's
+	// timer, and call number minCallsForStream opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}

@@ -22,8 +22,8 @@ func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotati
 // authoritiesInterval is how often the client checks whether the cluster has a new certificate authority; see learnAuthorities.
 const authoritiesInterval = 5 * time.Minute
 
-// learnAuthorities makes an extra TLS handshake during a key rotation. A handshake is the only way for the client to learn the
-// cluster's new certificate authority.
+// learnAuthorities makes an extra TLS handshake, in case the cluster has a new certificate authority (CA). The client learns of CAs
+// only in handshakes. Without a handshake during a key rotation, it would never trust the new CA.
 func (c *Client) learnAuthorities(ctx context.Context) {
 	cfg := c.cfg.tls()
 	if cfg == nil || cfg.ServerName != certs.MemberName {

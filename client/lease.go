@@ -71,7 +71,7 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 		TTL:    time.Duration(ttl) * time.Second,
 		Left:   time.Duration(left) * time.Second,
 	}
-	// Unlike etcd, Concord also reports the TTLs in milliseconds.
+	// Prefer the TTLs in milliseconds, which only Concord reports.
 	if x, _ := extension.Get[extension.Lease](m); x != nil {
 		res.TTL = time.Duration(x.GetTtlMs()) * time.Millisecond
 		res.Left = time.Duration(x.GetLeftMs()) * time.Millisecond

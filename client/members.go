@@ -210,7 +210,7 @@ func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool
 	if err != nil || port != remotePort {
 		return false
 	}
-	// A member that listens on all interfaces is reachable through loopback, but does not advertise that address.
+	// Accept any loopback address. A member that listens on all interfaces is reachable there, but does not advertise it.
 	if remote.IP.IsLoopback() {
 		return true
 	}

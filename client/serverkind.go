@@ -54,7 +54,7 @@ func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 }
 
 // requireConcord returns an error unless the server is Concord. Call it before sending extension fields, which etcd would silently
-// ignore. The string names the request in the error message.
+// ignore. Pass a description of the request for the error message.
 func (c *Client) requireConcord(ctx context.Context, what string) error {
 	var err error
 	kind := serverKind(c.server.Load())

@@ -167,7 +167,7 @@ func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool
 	case <-ctx.Done():
 		return false
 	}
-	// A concurrent call may have replaced the token already.
+	// Do not reload the token if a concurrent call has already replaced it.
 	if s.metadata.Load() != old {
 		return true
 	}

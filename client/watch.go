@@ -156,7 +156,8 @@ func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 // resumable reports whether a failed watch can continue later or at another endpoint. The caller must handle rate limits and other
 // server limits itself.
 func resumable(err error) bool {
-	// Unlike [retry.Temporary], include the error of a stopped member, because the watch can move to another member.
+	// A watch can resume after its member has stopped, because it can move to another member. [retry.Temporary] would reject that
+	// error.
 	return errors.Is(err, io.EOF) || kv.CodeOf(err) == kv.Unavailable || kv.CodeOf(err) == kv.Canceled
 }
 

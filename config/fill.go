@@ -93,7 +93,7 @@ func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 
 // fields loads the struct v from the keys under the given path. The last argument lists the struct types that embed v.
 func (f *filler) fields(v reflect.Value, path string, outer []reflect.Type) (found bool) {
-	// A type that embeds a pointer to itself would cause an endless recursion.
+	// Skip a struct type that embeds a pointer to itself, to avoid an endless recursion.
 	if slices.Contains(outer, v.Type()) {
 		return false
 	}

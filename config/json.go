@@ -18,8 +18,8 @@ func decodeJSON(key string, data []byte, target any) error {
 	v, data := reflect.ValueOf(target).Elem(), withoutMark(data)
 	err := json.Unmarshal(data, target)
 	if err == nil {
-		// Check that decoding has lost nothing inside a list, for example by rounding a number. Update writes whole lists back, so it
-		// would store the loss. In objects, it writes only the changed fields.
+		// Fail if decoding has lost data inside a JSON list, for example by rounding a number. Update writes lists back as a whole,
+		// which would make the loss permanent. Objects need no check, because Update writes only their changed fields.
 		err = checkExact(v, onlyLists(data))
 	}
 	if err != nil {

@@ -59,7 +59,7 @@ func (s source) goneError() error {
 // guardMissing makes the decode callback fail if all configuration keys have disappeared. This keeps a deleted prefix or an empty new
 // cluster from resetting a running application to its defaults.
 func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
-	// If the whole configuration is in one key, deleting that key does restore the defaults.
+	// A configuration in a single key is not guarded. Deleting that key resets the configuration to its defaults.
 	if from.single {
 		return decode
 	}

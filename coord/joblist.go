@@ -188,7 +188,7 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 			continue
 		}
 		j := failed[i]
-		// If the job already has a different failure reason, that reason is newer than the stored one.
+		// Do not overwrite a different failure reason that the job already has. That reason is newer than the stored one.
 		hasLaterFailure := j.Reason != "" && j.Reason != string(k.Value)
 		if hasLaterFailure {
 			continue

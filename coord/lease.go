@@ -70,8 +70,10 @@ func NewLease(ctx context.Context, s kv.Leaser, ttl time.Duration) (*Lease, erro
 	return l, nil
 }
 
-// leaseFor finds or creates a shared lease for a new lock, and reserves the lock's key. The callback must return that key for a given
-// lease ID.
+// leaseFor finds or creates a shared lease for a new lock, and reserves the lock's key. keyOf must return that key for a given lease
+// ID.
+//
+// Two locks with the same name never share a lease, because they would have the same key.
 func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) (*Lease, error) {
 	ttl = cmp.Or(ttl, DefaultTTL)
 	if l := keepers.borrow(s, ttl, keyOf); l != nil {

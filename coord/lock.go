@@ -255,7 +255,8 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 	err := l.deleteKey(ctx)
 	// Even after a successful deletion, a delayed put can still create the lock's key.
 	keyMayRemain := err != nil || l.createUnknown
-	// Retry the deletion at each lease renewal. The key would not expire by itself, because other locks can keep its lease alive.
+	// If the lock's key may still exist, retry its deletion at each lease renewal. The key would not expire by itself, because other
+	// locks can keep its lease alive.
 	if keyMayRemain {
 		l.lease.free(ctx, l.place.key, l.place.store)
 	} else {

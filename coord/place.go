@@ -88,7 +88,7 @@ func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, 
 		if err != nil {
 			return nil, 0, err
 		}
-		// This client is already in the queue, so the request r must return the client's own key first.
+		// If this client has joined the lock's queue, its own key must be the first result. Check that, and skip the key.
 		if p.created != 0 {
 			if len(res.KVs) == 0 || res.KVs[0].CreateRevision != p.created {
 				return nil, 0, errDeleted
@@ -158,7 +158,7 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if i < n {
 			return keys[:n]
 		}
-		// Also watch keys[i], because its limit no longer applies once it is deleted.
+		// Wait for keys[i] too. Deleting that key lifts its client's limit on the number of lock holders.
 		return append(slices.Clone(keys[:n-1]), keys[i])
 	}
 	return nil

@@ -48,8 +48,8 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter counts the jobs in work queues. Pass it the queues' keys in ascending order. It must see a queue's job locks first, then
-// its jobs, and then its idle workers.
+// jobCounter counts the jobs in work queues. Pass it the queues' keys in ascending order, because it relies on "/claims/" coming before
+// "/jobs/", and "/jobs/" before "/waiting".
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key

@@ -23,8 +23,8 @@ func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	if k == nil || !isRecord(k.Key) {
 		return k
 	}
-	// The stored value uses revision 0 to mean "this key's ModRevision". Writing the key back changes its ModRevision, so let Decode
-	// fill in the actual number first.
+	// Decode and re-encode the value to make its revisions explicit. A stored revision 0 means "this key's ModRevision", which changes
+	// when the key is written back.
 	entries, err := applyrecord.Decode(k)
 	if err != nil || len(entries) == 0 {
 		return k
@@ -92,7 +92,8 @@ func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[strin
 	return records, nil
 }
 
-// maxRecordReads limits the number of key prefixes that one call of [Plan.permittedRecords] tries to read.
+// maxRecordReads limits the number of key prefixes that one call of [Plan.permittedRecords] tries to read. Without it, a user who lacks
+// permissions would cause many denied requests.
 const maxRecordReads = 32
 
 func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision) (map[string]*kv.KeyValue, error) {

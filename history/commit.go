@@ -76,8 +76,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// The schema may have rejected the deletion of a required key. An undo is allowed some of these deletions. Violations
-			// records them in p.exempt for the retry.
+			// An undo may delete some keys that the schema requires. Call p.Violations, which exempts these deletions from validation,
+			// and then retry.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -128,7 +128,7 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	// A large change, such as an import, spans several transactions. Check whether all reverted transactions belong to the same change.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
-		// p.Records[0] is the newest of the reverted transactions.
+		// Record which change this undo reverts. A change is identified by its newest transaction.
 		author.Reverts = p.Records[0].Revision
 	} else if n > 0 && !slices.ContainsFunc(p.Changes, func(c Change) bool { return modRevision(c.New) >= p.Records[n-1].Revision }) {
 		author.Restores = p.Records[n-1].Revision - 1

@@ -20,8 +20,9 @@ type keyEvent struct {
 
 // keyUndo contains the history of one key for an undo: the changes to revert, and the other changes since then.
 type keyUndo struct {
-	// The first list holds the key's changes that the undo reverts. The second holds all other changes since the oldest of them. Both
-	// are sorted newest first.
+	// These lists hold changes of the key, newest first:
+	//   - selected: the changes that the undo reverts
+	//   - others: all other changes since the oldest selected one
 	selected, others []keyEvent
 	current          *kv.KeyValue
 }
@@ -73,8 +74,8 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	return ""
 }
 
-// hidesKeys reports whether the history lacks any revision of the given inclusive range. It checks only the history of keys without a
-// lease or TTL.
+// hidesKeys reports whether a key may have been created and deleted unnoticed, because the history lacks some of the revisions [from,
+// to]. It considers only keys without a lease or TTL.
 func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
 }
@@ -84,7 +85,7 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
 	}
-	// An undo or a retried write only repeats the value of an earlier write.
+	// If the event is an undo or a retry, look for the earlier write whose value it repeats.
 	if target := max(e.author.Restores, e.author.Reverts-1); target > 0 {
 		for _, s := range slices.Backward(states) {
 			if s.revision <= target && restores(s) {

@@ -109,7 +109,7 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 		return Batch{}, err
 	}
 	for _, g := range slices.Backward(gaps) {
-		// A gap with Series 0 is skipped here, because resume() reports it.
+		// g.Series == 0 means that history records of all kinds are missing. Skip that case, because resume() reports it.
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
 			// Do not report missing revisions that the caller already knows of, or has read past.
 			continue

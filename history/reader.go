@@ -25,8 +25,8 @@ type Reader struct {
 	page    kv.PastRangeResult
 	unknown map[string]kv.Omission
 	gaps    []kv.HistoryGap
-	// This is a range of missing history records that may have caused a read to miss keys, or nil. A key that was deleted in this range
-	// can have left no trace.
+	// The field "hidden" is a range of revisions that the history lacks, or nil. Reads may have missed keys that were deleted in this
+	// range.
 	hidden *kv.HistoryGap
 }
 

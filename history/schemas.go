@@ -9,10 +9,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Violations returns the planned changes that violate a schema.
+// Violations returns the schema violations that this undo would cause.
 //
-// An undo may delete a required key, such as "tls/cert", in these cases:
-//   - It deletes all of "tls", and "tls" is optional.
+// Deleting a required key, such as "tls/cert", is not a violation in these cases:
+//   - The undo deletes all of "tls", and "tls" is optional.
 //   - It deletes all keys that the schema covers.
 //   - It replaces the key with nested keys, such as "tls/cert/file".
 //   - It replaces the key with a plain value at "tls".

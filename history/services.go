@@ -71,7 +71,7 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// This instance will never expire, so only a health check could remove it when it fails.
+	// The service instance will never expire, so it normally needs a health check to detect its failure.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
 	// Do not demand a health check if the instance had neither a check nor an expiry before the undo.
 	return !hasNeither

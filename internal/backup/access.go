@@ -80,8 +80,8 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
-	// An unrelated cluster can have the same root token, so check the revision too. A restored cluster starts at a very high one; see
-	// [Plan].Now.
+	// A shared credential is not enough, because an unrelated cluster can reuse a root token. Also require a huge revision: a restore
+	// derives the first revision from the clock; see [Plan].Now.
 	return a.revision > minClock && knowsCredential
 }
 
@@ -146,8 +146,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		if e.KeepCredentials && later.tables != nil {
 			step.Later = nil
 			later.revoked = nil
-			// KeepCredentials does not protect the root tokens of hosts if the cluster's secrets were rotated after the backup. An old
-			// root token could be used to fetch the new secrets.
+			// If the cluster's secrets were rotated after the backup, revoke the hosts' old root tokens despite KeepCredentials. Such a
+			// token could be used to fetch the new secrets.
 			step.Machines = len(later.retired) > ownRetired
 			step.Except = later.tables
 		}

@@ -103,7 +103,7 @@ func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Without a lock file, no member can be using the directory.
+	// Skip the locking if there is no lock file and none should be created. No member can be using such a directory.
 	if !create && !slices.Contains(names, "LOCK") {
 		return func() error { return nil }, nil
 	}

@@ -258,8 +258,8 @@ func promotionOf(member kv.Member) (changes []machine.MemberChange) {
 	if !member.Learner {
 		return nil
 	}
-	// A member with the flag NeverVote cannot be promoted, so clear the flag. It is harmless that the member sets it again at startup:
-	// it remains a voter until another member can replace it.
+	// Clear the flag NeverVote, which would block the promotion. The member sets the flag again at startup, but stays a voter until
+	// another member can replace it.
 	if member.NeverVote {
 		changes = append(changes, machine.MemberChange{Op: machine.PlaceMember, Member: kv.Member{ID: member.ID, Zone: member.Zone}})
 	}

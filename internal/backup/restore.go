@@ -95,8 +95,10 @@ func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, er
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner gives all files in dir to the directory's owner, so that the member can use files that root has created. It does the
-// same for the optional second directory. If err is not nil, it is returned instead of any new error.
+// copyDirOwner changes the owner of all files in dir to the owner of dir. This lets the member use files that root has created. The
+// argument "aside" can name a second directory to change.
+//
+// Pass the caller's own error, if any. It takes precedence over any new error.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {

@@ -69,8 +69,7 @@ type generator struct {
 	// schemas maps the name of each type to its OpenAPI schema. The field types maps the same names to the Go types.
 	schemas *yaml.Node
 	types   map[string]reflect.Type
-	// Both maps start with the struct tags from [wire.ExtraTags]. A tag is deleted from the second map once it has been applied to a
-	// field.
+	// extraTags holds the struct tags from [wire.ExtraTags]. The map "unused" holds those that no field has received yet.
 	extraTags, unused map[string]reflect.StructTag
 	errs              []error
 }

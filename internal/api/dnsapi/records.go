@@ -149,7 +149,8 @@ func targetsFit(targets []target, domain string, space int) bool {
 
 // additionalSize returns the maximum encoded size of the A or AAAA record for an SRV target.
 func (r *response) additionalSize(record dns.RR) int {
-	// DNS name compression can refer only to names in the first 16 KiB of a message.
+	// Assume that the record's name is compressed only while the message is small. DNS compression cannot refer to names beyond the
+	// first 16 KiB.
 	if r.size < 1<<14-maxName {
 		return recordSize(record)
 	}

@@ -195,7 +195,7 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 // interruption returns the error to send to a client whose stream has ended with err.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
-		// Report the real cause: this member lacks memory or cannot write its log.
+		// Replace "no leader" with the real cause: this member lacks memory or cannot write its log.
 		return blockedStatus()
 	}
 	return err

@@ -11,7 +11,7 @@ import (
 
 // withAuthor records in ctx who makes a gRPC call, based on the request headers.
 func withAuthor(ctx context.Context) context.Context {
-	// A call on a KVStream stream has no headers of its own. It inherits the [kv.Author] of the stream.
+	// Keep ctx unchanged for a call inside a KVStream stream. Such a call has no headers of its own, and inherits those of the stream.
 	if parsedHeaders(ctx) != nil {
 		return ctx
 	}

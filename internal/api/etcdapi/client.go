@@ -85,8 +85,8 @@ func OriginOf(ctx context.Context) gate.Origin {
 	if !ok || p.Addr == nil {
 		return gate.Origin{}
 	}
-	// Recognize the JSON gateway by its connection, which is in memory (bufconn) and has no ID. The ID matters because an application
-	// that embeds Concord can use bufconn too.
+	// A call is plain gRPC unless it comes from the JSON gateway, whose connection is in memory (bufconn) and has no ID. Check both,
+	// because an application that embeds Concord can use bufconn too.
 	if id := gate.ConnOf(p.LocalAddr); id != 0 || p.Addr.Network() != GatewayNetwork {
 		return gate.Origin{Addr: p.Addr, Conn: id, Interface: gate.GRPC}
 	}

@@ -43,7 +43,7 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 //
 // Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
-	// Imitate this quirk only for etcd's clients, not for Concord's own.
+	// Only etcd's clients get the limit applied before sorting. Clients that use Concord's extensions do not.
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0
 }

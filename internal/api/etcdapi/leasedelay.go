@@ -44,7 +44,7 @@ func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	}
 	r.current[conn] = struct{}{}
 	_, recent := r.previous[conn]
-	// A delay pays off only if many connections are renewing leases.
+	// Delay the renewal only if many connections are renewing leases. With few, there would be nothing to batch.
 	return !recent && len(r.previous) >= minRenewingConns
 }
 

@@ -199,7 +199,7 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
-	// Only this call knows the key's lease, so no retry can be using the key.
+	// If the lease was created just for this call, no retry can be using the lock key. It is then always safe to delete the key.
 	if c.isPrivate {
 		_, _ = a.resign(ctx, c.key, c.created) // if this fails, the lease expires
 		return

@@ -72,8 +72,8 @@ func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more 
 			continue
 		}
 		voters++
-		// etcd is stricter: a voter must have been connected for five seconds (server/etcdserver/server.go, mayAddMember and
-		// mayRemoveMember).
+		// Count every voter that is up as healthy. etcd also requires that it has been connected for five seconds
+		// (server/etcdserver/server.go, mayAddMember and mayRemoveMember).
 		if m.Up() {
 			up++
 		}

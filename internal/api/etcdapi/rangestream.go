@@ -23,8 +23,8 @@ func (s *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	if err != nil {
 		return err
 	}
-	// Answer these requests with a single chunk. For sorted results, this differs from etcd, which sorts each chunk separately and can
-	// omit or repeat keys.
+	// Send a count, a sorted result or a filtered result as a single chunk. etcd instead sorts each chunk separately, and so can omit
+	// or repeat keys.
 	if r.CountOnly || r.SortTarget != pb.RangeRequest_KEY || x.GetWhere() != "" {
 		resp, err := s.Range(stream.Context(), r)
 		if err != nil {

@@ -24,9 +24,8 @@ type progress struct {
 	pending bool
 	// again is true if a second progress request arrived while the first was pending.
 	again bool
-	// minRevision is the lowest revision that the progress response may report. Events with a
-	// higher revision are sent only after that response, because clients expect revisions in
-	// ascending order.
+	// minRevision is the revision that all watches must reach before the progress response is sent. Newer events are held back until
+	// then, because clients expect revisions in ascending order.
 	minRevision kv.Revision
 	// This is the highest revision that [watch.Admit] has allowed a watch to send. Later progress responses must not report a lower
 	// one.
@@ -67,8 +66,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether the watch starts too far after the given revision to get a progress notification for it. This rule is
-// etcd's, so the result is always false for Concord's own clients.
+// startsAfter reports whether the watch starts after revision at+1. As in etcd, such a watch gets no progress notification yet. The
+// result is always false for Concord's own clients.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to

@@ -20,10 +20,11 @@ func (g *Gate) IsCurrent(ctx context.Context) bool {
 	return !auth.Enabled || c.AuthRevision >= auth.Revision
 }
 
-// Renewing wraps a store so that a long request survives changes to users and roles. The request continues with its new permissions. It
-// fails if its user was deleted or has a new password.
+// Renewing wraps a store for long requests, such as waiting for a lock. Without it, any change of users or roles can fail such a
+// request with [kv.ErrAuthOldRevision]. With it, the request continues with its new permissions, unless its user was deleted or has a
+// new password.
 //
-// The wrapper does not authenticate requests. [Gate.IsCurrent] must have been true when the request started.
+// The request must already be authenticated. Its auth revision must have been up to date when it started; see [Gate.IsCurrent].
 func (g *Gate) Renewing(store kv.Store) kv.Store {
 	return &renewingStore{g, store}
 }

@@ -258,7 +258,7 @@ func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 		WriteError(w, err)
 		return
 	}
-	// The client should reconnect, and browsers do that only after the status 200.
+	// Send the temporary error as an event with HTTP status 200. After any other status, browsers would not reconnect.
 	e := failedEvent(err)
 	w.Header().Set("Content-Type", eventType)
 	w.Header().Set("Cache-Control", "no-store")
@@ -366,7 +366,7 @@ func (s *Stream) resetIdle() {
 	switch {
 	case s.ended:
 	case s.idle == nil:
-		// The timer is first started when the HTTP header is written, so that no keep-alive can precede the header.
+		// Create the keep-alive timer only now that the HTTP header is being written, so that no keep-alive can precede the header.
 		s.idle = time.AfterFunc(s.interval(), s.onIdle)
 	default:
 		s.idle.Reset(s.interval())

@@ -99,7 +99,7 @@ func (r *Request) isRead() bool { return r.Method == http.MethodGet || r.Method 
 // RejectConditions rejects the headers If-Match and If-None-Match. Call it for resources without an ETag.
 func (r *Request) RejectConditions() error {
 	noneMatch := r.Header["If-None-Match"]
-	// Allow a read that lists ETags in If-None-Match, because HTTP caches send such reads. None of the ETags can match here.
+	// Tolerate ETags in If-None-Match on a read, because HTTP caches send them. They cannot match, since this resource has no ETag.
 	if len(r.Header["If-Match"]) == 0 && (len(noneMatch) == 0 || r.isRead() && noneMatch[0] != "*") {
 		return nil
 	}

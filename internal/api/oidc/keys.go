@@ -90,7 +90,8 @@ func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.contactOf(i)
-	// Share only a download that has not started. A running one could miss the key of a JWT that was just issued.
+	// Reuse a download of the signing keys only if it has not started yet. A running download could miss the key of a JWT that was just
+	// issued.
 	if c.next != nil {
 		return c.next
 	}

@@ -40,7 +40,8 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// This function lets an error reuse the gRPC status of another error. Clients tell the two apart by a string in the status details.
+// The function like lets an error reuse the gRPC status of another error. Clients tell the two errors apart by the reason in the status
+// details.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
 // ownStatus returns a gRPC status with the code and the message of err. The message gets the same prefix as etcd's messages.

@@ -17,7 +17,7 @@ func RepeatStatus() error { return status.Error(codes.Unavailable, "there is no 
 
 // NeedsRepeatStatus reports whether the caller is etcd's Go client and needs the error [RepeatStatus] to retry this call.
 func NeedsRepeatStatus(ctx context.Context, method string) bool {
-	// etcd's client retries reads anyway, so they can get the real error.
+	// Reads do not need RepeatStatus, because etcd's client retries them anyway.
 	reads := method == pb.KV_Range_FullMethodName || strings.HasSuffix(method, "/Status") || strings.HasSuffix(method, "List")
 	return !reads && len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0
 }

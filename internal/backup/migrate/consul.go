@@ -28,7 +28,7 @@ type ConsulRequest struct {
 	Transport     http.RoundTripper
 }
 
-// ConsulURL parses the address of a Consul agent. The boolean argument selects HTTPS for an address without a scheme.
+// ConsulURL parses the address of a Consul agent. With secure=true, an address without a scheme uses HTTPS.
 func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 	if ip, err := netip.ParseAddr(address); err == nil && ip.Is6() {
 		address = "[" + address + "]"

@@ -159,7 +159,7 @@ func (t *term) defect(s *series.Series) error {
 		}
 		sizes[name] = o.Size
 	}
-	// Remember the sizes, so that the next call can detect a changed file.
+	// Remember the sizes of the backup files, so that the next call can detect a changed file.
 	t.checks.sizes = sizes
 	return nil
 }

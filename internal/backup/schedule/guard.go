@@ -19,7 +19,7 @@ type guardedStore struct {
 
 func (g *guardedStore) check(ctx context.Context) error {
 	if now, _ := g.host.AppliedSchedule(); !sameVersion(&now, &g.stored) {
-		// The backup settings have changed, so the encryption keys may be outdated.
+		// Refuse to write, because the backup settings have changed and the encryption keys may be outdated.
 		return errReplaced
 	}
 	if g.stored.Marker == "" {

@@ -94,8 +94,8 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 // following returns the restore points for the log backup that comes after the backup file o. The result ends with the given point.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
-		// Drop the restore points that the previous file already covers. Keep those with the same index but a later time, because they
-		// prove that the cluster was idle.
+		// Drop the restore points that the previous file already covers. Keep those with the same index but a later time, or a restore
+		// would mistake an idle period for missing data.
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
 	})
 }

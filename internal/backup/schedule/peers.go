@@ -126,8 +126,9 @@ func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	return strongest(own, p.removed)
 }
 
-// strongest returns the first backup schedule with the longer retention of the two. If it has no encryption keys, it gets those of the
-// second schedule.
+// strongest returns the schedule "own", strengthened with settings from the other schedule:
+//   - It gets the longer of the two retentions.
+//   - If it has no encryption keys, it gets the other schedule's keys.
 func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	if len(own.Recipients) == 0 {
 		own.Recipients = s.Recipients

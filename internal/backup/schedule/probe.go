@@ -67,7 +67,7 @@ func (p probe) run(ctx context.Context) ([]string, error) {
 		err     error
 	}
 	done := make(chan result, 1)
-	// Test in a goroutine, because a hung file server can block a call forever.
+	// Test the backup destination in a goroutine, because a hung file server can block a call forever.
 	go func() {
 		if !destination.IsURL(p.store.String()) && destination.IsPrivate(p.store.String()) {
 			done <- result{err: fmt.Errorf("%v is in a private temporary directory, which systemd deletes when the service stops", p.store)}

@@ -65,8 +65,8 @@ func (r *Runner) Run(ctx context.Context) {
 			case <-changed:
 			}
 		}
-		// Stop the backup tasks. If the member is shutting down, pass that as the cause, because the cancellation of ctx may not have
-		// reached them yet.
+		// Stop the backup tasks, and tell them why. Check ctx for a shutdown first, because its cancellation may not have reached the
+		// tasks yet.
 		cancel(cmp.Or(context.Cause(ctx), errReplaced))
 		group.Wait()
 	}
@@ -147,7 +147,7 @@ func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err
 	}
 	cfg.Recipients, err = archive.ParseRecipients(s.Recipients)
 	if err != nil {
-		// Never quote the recipient here. The user may have entered a private key by mistake.
+		// Never quote the invalid public key (the recipient) in the error. The user may have entered a private key by mistake.
 		return cfg, fmt.Errorf("invalid recipient: %w", err)
 	}
 	cfg.Store, err = r.Open(s.Destination)

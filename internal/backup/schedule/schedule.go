@@ -165,8 +165,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// If the applied index has not changed, the cluster is idle and no linearizable read is needed. Trust this only while the
-		// member stays in contact with a leader.
+		// An unchanged applied index normally means that the cluster is idle, so the linearizable read can be skipped. Do not skip it
+		// if this member has no leader or was suspended, because it may have missed writes.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
 			extended := s.marks.extend(applied, now)

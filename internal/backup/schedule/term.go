@@ -104,14 +104,15 @@ func (t *term) step(ctx context.Context) {
 	fullWasDue := t.listed && t.fullDue()
 	// Upload log entries early if the Raft log may soon discard them.
 	_, snapshot := t.member.Indexes()
-	// Each new snapshot discards the entries up to the previous one. A full backup takes a snapshot too.
+	// Log entries from before the latest snapshot are at risk, because the next snapshot discards them. A full backup triggers such a
+	// snapshot.
 	entriesAtRisk := snapshot > t.uploaded.Last || fullWasDue
 	urgent := entriesAtRisk && t.linked && !t.report.fails(uploading)
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// If a full backup has only just become due, let the next call upload the pending log entries first. Do not wait if the stored
-	// backups are incomplete.
+	// Postpone a full backup that has only just become due, so that the next step can upload the pending log entries first. If the
+	// stored backups are incomplete, start it at once.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)

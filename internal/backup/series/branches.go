@@ -69,8 +69,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 	return s, nil
 }
 
-// overlaps reports whether the first backup in s is older than the last backup in the given Series. If so, two copies of the cluster
-// ran at the same time.
+// overlaps reports whether the backups in s began before those of an earlier Series had ended. If so, two copies of the cluster ran at
+// the same time.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
 // Since returns the given Series of backups and all later ones. Those that a clone of the cluster wrote while the original was running

@@ -104,8 +104,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// Skip a full backup that was made after the requested time. If its log index shows that it is old enough, trust the index
-		// instead of the timestamp.
+		// Skip a full backup that may contain changes from after the requested time. A backup that precedes the target in the log is
+		// safe, whatever its timestamp.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -214,10 +214,10 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 // every second, so a small value is enough.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil returns zero if the backups show exactly which changes preceded the requested time. If they do not, it returns the time
-// of the next restore point.
+// unknownUntil checks whether the requested time lies in a period whose changes have no exact timestamps. It returns the end of that
+// period, or zero if there is none.
 //
-// Exact times are missing, for example, for changes that a member received late because it was disconnected.
+// Such a period occurs, for example, while the member that makes the backups is disconnected.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}

@@ -11,8 +11,7 @@ import (
 // state, and can be wrong.
 type moment struct {
 	Object
-	// index is the Raft log index of this restore point. Without a download of the backup file, only the file's last index is known, so
-	// that is used.
+	// index is the Raft log index of this state. If the backup file was not downloaded, it is the index of the file's last entry.
 	index uint64
 	time  time.Time
 	// ambiguous is true if the requested time matches more than one position in the log, because a clock was wrong. Only
@@ -105,8 +104,8 @@ func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	})
 }
 
-// lastPass returns the restore point that was current at the given time. If that time occurred twice because a clock was set back, the
-// later occurrence wins.
+// lastPass returns the moment (a restorable state) that was current when the clock last passed the given time. A clock that is set back
+// can pass the same time twice.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {

@@ -46,8 +46,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 			}
 			b.Close()
 		}
-		// These errors can mean a missing key or a damaged encryption header. The key fingerprints in the file names tell the two cases
-		// apart.
+		// A damaged encryption header causes the same errors as a missing decryption key. So skip an older backup only if its file
+		// names also show that it uses other keys.
 		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
 		switch {
 		case lacksKey && !isLast && slices.ContainsFunc(append(logs, base), hasOtherKeys):

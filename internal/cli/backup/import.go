@@ -211,8 +211,8 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 }
 
 func checkDifferentClusters(ctx context.Context, source, target *client.Client, key []byte) error {
-	// Status does not fail over to another endpoint, but a read does. So read first to find a working endpoint of the target. The
-	// source client has already done so.
+	// Make a read, so that the target client fails over to a working endpoint. The Status calls below would not fail over. The source
+	// client has made a read already.
 	if _, err := target.Range(ctx, kv.Range{Key: key, CountOnly: true}); err != nil {
 		return err
 	}

@@ -44,7 +44,7 @@ type accessReport struct {
 // loadWithoutEndedAccess loads the backup s and verifies its state hash. It then removes the credentials and permissions that have
 // expired or were revoked since the backup.
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*backup.State, error) {
-	// First extract the users, roles and tokens from the other backups. Load the backup to restore last, so that only one backup is in
+	// The other backups show which credentials were revoked later. Read them before loading the backup s, so that only one backup is in
 	// memory at a time.
 	var others []laterState
 	for _, r := range slices.Concat(s.earlier, s.copies, s.later) {
@@ -76,8 +76,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// The cluster was once restarted from old data, which may have brought back revoked credentials. The restore cannot tell which
-	// ones, so it only warns.
+	// Warn if the cluster was once restarted from old data, which may have brought back revoked credentials. The restore cannot remove
+	// them, because they look like credentials that were created later.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -103,8 +103,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// With --newest-access, the newest credentials are already in place. Ignore the credentials in this backup, or any that were
-		// created after it would look revoked.
+		// With --newest-access, the restored state already has the newest credentials. Do not compare them with this backup:
+		// credentials created after the backup would look revoked.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
@@ -155,8 +155,7 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 			newest = l.access
 			continue
 		}
-		// This cluster may have been restored from a backup that predates some credentials. It lacks them, but has not revoked them, so
-		// keep them.
+		// Keep the credentials that the later cluster never had because it was restored from older data. Nobody has revoked them.
 		var kept []string
 		newest, kept = l.access.WithUnseen(newest, own, *l.first)
 		report.list(fmt.Sprintf("This access is in no backup of the later cluster %v, and remains. End it again if you ended it there:",
@@ -178,7 +177,7 @@ func (s *Selected) continuation(state *backup.State, own backup.Access, newest [
 			complete = complete && l.readable
 			continue
 		}
-		// Another cluster's backups count only if that cluster descends from this one through restores.
+		// Use another cluster's backups only if that cluster was restored from this one, directly or indirectly.
 		if l.access.Restored {
 			continues := func(earlier laterState) bool { return l.access.Continues(earlier.access) }
 			if !l.access.Continues(own) && !slices.ContainsFunc(later, continues) {
@@ -204,8 +203,8 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// For a cluster that has replaced the one being restored, this field holds the credentials and permissions in its oldest backup. It
-	// is loaded only for --newest-access, and is nil if that fails.
+	// The field "first" holds the credentials and permissions in the oldest backup of a successor cluster. It is nil without
+	// --newest-access, or if that backup is unreadable.
 	first *backup.Access
 }
 
@@ -296,8 +295,8 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// The saved keys may be outdated, so always warn. The backup cannot rule this out: it misses later key rotations, and old feature
-	// levels do not record rotations.
+	// Always warn when saved keys are reused, because a key rotation may have replaced them. The backup does not show rotations that
+	// came after it, or that happened at an old feature level.
 	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

@@ -148,7 +148,7 @@ func (r *recoveryResult) text(dir string) string {
 // startText tells the user how to start the recovered member.
 func (r *recoveryResult) startText(name, dir string) string {
 	if r.Member.ClusterName != "" {
-		// This member needs settings and keys that are not in its data directory, so the exact command is unknown.
+		// Do not print an exact start command. This member needs settings and keys that are not in its data directory.
 		return "as before, with the same settings: start its service, " +
 			"or repeat its 'concord init --start', 'concord join' or 'concord serve'."
 	}

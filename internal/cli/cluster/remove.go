@@ -175,7 +175,8 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	if list := names(func(t *kv.AccessToken) bool { return t.Origin == machine && t.Machine == "" }); list != "" {
 		r.note("Tokens that %s has created remain valid: %s", machine, list)
 	}
-	// No root token names the removed host. It may have been the cluster's first host, whose token names none.
+	// If no root token was found for the removed host, it may be the cluster's first host. That host's token records no host name, so
+	// ask the user to check.
 	if !found && names((*kv.AccessToken).OfFirstMachine) != "" {
 		r.note("The token root does not record its machine. If %s was the first machine, run 'concord token revoke root'.", machine)
 	}
@@ -187,7 +188,9 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 // hasUnknownCreator reports whether the token grants access, but cannot be traced to the host that created it.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
-	// Tokens from before feature level 3 record no creator. Others record only the name "root", which could be any host.
+	// The creating host is unknown in two cases:
+	//   - The token records no creator, because it predates feature level 3.
+	//   - Its creator is just "root", which could be any host.
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)
 	return hasRights && unknown && t.MachineName() == "" && !t.OfFirstMachine()
 }

@@ -119,7 +119,7 @@ func (a *api) setAutopilot(ctx context.Context, c *wire.AutopilotChange) (out wi
 
 // changeAutopilot lets a callback edit the settings for automatic member management (the autopilot).
 func changeAutopilot(ctx context.Context, p kv.AutopilotAdmin, edit func(*kv.Autopilot)) error {
-	// A real member can edit the settings atomically. The fallback below can lose a concurrent change.
+	// Edit the settings atomically if p supports that, as a cluster member does. The fallback below can lose a concurrent change.
 	if member, ok := p.(interface {
 		ChangeAutopilot(context.Context, func(*kv.Autopilot)) error
 	}); ok {

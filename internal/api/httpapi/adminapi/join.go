@@ -132,8 +132,8 @@ func (c *JoinConfig) keysFor(token *invitation.Token) (JoinKeys, error) {
 	if err != nil {
 		return JoinKeys{}, c.keysError(err)
 	}
-	// Reject a token that was created for an earlier CA. A client cannot change the token's CA hash without making the token invalid;
-	// see [invitation.Token.Entries].
+	// Reject a join token that was created for an earlier CA. token.Pin is the hash of the CA. A client cannot forge it, because any
+	// change invalidates the token; see [invitation.Token.Entries].
 	if authority.Pin() != token.Pin {
 		return JoinKeys{}, kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token belongs to an authority that was replaced"), newToken)
 	}

@@ -92,7 +92,7 @@ func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.
 	if p.Has(rev) && p.Has(at) {
 		p.fail("set one of them", "the parameters %q and %q cannot be combined", rev, at)
 	}
-	// This also reports errors in parameters that the caller has parsed earlier.
+	// p.Err also reports invalid parameters that the caller has parsed earlier.
 	if err := p.Err(); err != nil || !p.Has(at) {
 		return number, err
 	}

@@ -73,7 +73,7 @@ func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) erro
 	for i := range events {
 		c.add(&events[i])
 	}
-	// While an interval is running, leave it to the timer to send the changes.
+	// If the timer is running, it is too early for another event. The timer will send the collected changes.
 	if c.timer != nil {
 		return nil
 	}

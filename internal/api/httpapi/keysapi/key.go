@@ -139,10 +139,10 @@ func readValue(r *httpapi.Request) ([]byte, error) {
 	return wire.RequiredBytes("value", v.Value, v.ValueBase64)
 }
 
-// createdAt reports whether the key was created at revision rev. It returns false if rev is compacted.
-//
-// This read is separate from the client's transaction, so that the client can write a key without permission to read it.
+// createdAt tells a create from an update: it reports whether the write at revision rev has created the key. It returns false if rev is
+// compacted.
 func (a *api) createdAt(key []byte, rev kv.Revision) bool {
+	// Use a.Store, which checks no permissions. The client may be allowed to write the key but not to read it.
 	res, err := a.Store.Range(context.Background(), kv.Range{Key: key, Revision: rev, Level: kv.Eventual, KeysOnly: true, NoCount: true})
 	return err == nil && len(res.KVs) == 1 && res.KVs[0].CreateRevision == rev
 }

@@ -298,7 +298,7 @@ func (l *list) find(f *filter.Filter) (filter.Result, error) {
 	read := l.Rest
 	for read.Limit, read.Reserve = l.limit, l.store.Reserve; ; read.Limit *= 8 {
 		res, err := filter.Find(l.ctx, l.store, read, f)
-		// Keys that the response leaves out do not count towards the limit.
+		// Count how many keys are still missing to reach the limit. Keys that are hidden from the response do not count.
 		missing := l.limit
 		for i := range res.KVs {
 			if !l.hides(&res.KVs[i]) {

@@ -55,7 +55,7 @@ func (ws *watch) deliverPending(progress bool) bool {
 		}
 		progress = false
 	}
-	// There were no events, so only tell the client how far the watch has advanced.
+	// If progress was requested and no event was sent, tell the client how far the watch has advanced.
 	if progress {
 		return ws.deliver(ws.synced(), nil, true) == nil
 	}

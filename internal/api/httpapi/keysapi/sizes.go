@@ -31,7 +31,7 @@ func (l *list) spend(keys ...kv.KeyValue) (size int64) {
 
 // next reads the next page of a key listing, with at most the given number of keys.
 func (l *list) next(most int64) (kv.RangeResult, error) {
-	// Even a keys-only listing needs the values while it reports their sizes.
+	// A keys-only listing can report the sizes of the values. So read the values too, as long as the budget for sizes lasts.
 	l.Rest.KeysOnly = l.keysOnly && !l.budget.remains()
 	res, err := l.Next(l.ctx, most)
 	l.spend(res.KVs...)

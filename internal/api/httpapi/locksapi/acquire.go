@@ -71,15 +71,15 @@ func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wir
 	return renewed(ctx, p, name, h)
 }
 
-// withSeed acquires a lock for an HTTP request that can be retried. The lease ID is derived from the seed, so all retries share one
-// lease.
+// withSeed acquires a lock for an HTTP request that can be retried. The seed is a hash of the client's request ID. It determines the
+// lease ID, so all retries share one lease.
 func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
 	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
 		return l, err
 	}
-	// The lock is free, but the lease does not exist yet. Create it this late because it cannot be revoked after a failure: a retry of
-	// this request may be using it.
+	// Create the lease only now that the lock is free, to avoid leftover leases. A failed request cannot revoke its lease, because a
+	// retry may be using it.
 	_, err := s.Grant(ctx, kv.Grant{ID: q.lease, TTL: cmp.Or(q.ttl, coord.DefaultTTL)})
 	if err != nil && !errors.Is(err, kv.ErrLeaseExists) {
 		return wire.Lock{}, err
@@ -109,7 +109,8 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			// The deferred Close may revoke the new lease. That is safe, because package coord gives each lock of a user its own lease.
+			// Switch to the new lock's lease, which the deferred Close may revoke. No other lock is affected, because package coord
+			// never shares the lease of a user's lock.
 			lease = l.Lease()
 		}
 	}

@@ -138,8 +138,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	}
 	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
-	// Delete the key only if it already exists now. Otherwise, a delayed duplicate of this transaction could release the lock after the
-	// client has acquired it again.
+	// A client that keeps its lease can acquire the lock again with the same key. Delete only a key that exists now, so that a delayed
+	// duplicate of this transaction cannot release that new lock.
 	if keepLease {
 		found, err := r.Store.Range(r.Context(), kv.Range{Key: remove.Key, KeysOnly: true})
 		if err != nil {

@@ -48,7 +48,7 @@ func (s *clientStore) refresh(ctx context.Context) error {
 		return nil
 	}
 	res, err := s.member.Range(ctx, kv.Range{Key: final.Key})
-	// A key without a TTL means that the client has acquired the lock meanwhile. Do not bring the TTL back.
+	// Do not renew a lock key that has no TTL. Its client has acquired the lock meanwhile, so the key must not get a TTL again.
 	if err != nil || len(res.KVs) == 0 || res.KVs[0].Expires == 0 {
 		return err
 	}

@@ -126,8 +126,7 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// ErrNoSpace does not mean that the job is unchanged, because package coord then tries to postpone it. So report the outcome as
-		// unknown.
+		// Report the outcome as unknown if the store is full. Package coord may have postponed the job despite the error.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

@@ -22,7 +22,7 @@ const pageBytes = 1 << 20
 func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {
-		// The list keeps each queue's name, and the keys that mark jobs as claimed.
+		// Count only the bytes that the listing keeps in memory: each queue's name, and the keys that mark jobs as claimed.
 		switch parent := k.Key[:bytes.LastIndexByte(k.Key, '/')+1]; {
 		case bytes.HasSuffix(parent, []byte(queuekey.Claims)):
 			return len(k.Key) + len(k.Value)

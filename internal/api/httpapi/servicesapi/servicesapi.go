@@ -20,7 +20,7 @@ import (
 
 // Config contains the member that the routes use.
 type Config struct {
-	// Store is used to watch services. Several HTTP event streams can share one such watch.
+	// Store is the key-value store in which the routes watch services on behalf of all clients.
 	Store kv.Store
 	// Members returns the member list.
 	Members func(context.Context) ([]kv.Member, error)

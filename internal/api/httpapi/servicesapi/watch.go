@@ -106,7 +106,8 @@ func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 
 func (f *feed) run(ctx context.Context, store kv.Store, name string) {
 	defer close(f.ended)
-	// Eventual consistency is enough for this shared watch. A client that asks for stronger consistency starts with a read of its own.
+	// Eventual consistency is enough for this shared watch. A client that asks for stronger consistency starts with a read of its own,
+	// and its stream ends if the cluster has no leader.
 	for s, err := range service.Watch(ctx, store, name, kv.Eventual) {
 		f.mu.Lock()
 		close(f.current.replaced)
