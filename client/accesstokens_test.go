@@ -51,6 +51,7 @@ func equalFields(a, b any) bool { return fmt.Sprintf("%+v", a) == fmt.Sprintf("%
 
 // The client must return the same access tokens as the member itself.
 func TestAccessTokens(t *testing.T) {
+	t.Parallel()
 	k, ctx := newTokenTest(t), t.Context()
 	every := []kv.Permission{
 		{Access: kv.ReadAccess, Key: []byte{0}, End: []byte{0}}, {Access: kv.ReadWriteAccess, Key: []byte("a/"), End: []byte("a0")},
@@ -92,6 +93,7 @@ func TestAccessTokens(t *testing.T) {
 
 // A watch without events outlives any number of tokens, and a call gets the permissions of a new token.
 func TestLoadToken(t *testing.T) {
+	t.Parallel()
 	k, ctx := newTokenTest(t), t.Context()
 	var current atomic.Value
 	replace := func(key string) kv.TokenID {
@@ -129,6 +131,7 @@ func TestLoadToken(t *testing.T) {
 // Errors over the network must be the same as those of an embedded store, and callers
 // without the right must be rejected.
 func TestAccessTokenErrors(t *testing.T) {
+	t.Parallel()
 	k, ctx := newTokenTest(t), t.Context()
 	plain, made := k.create(kv.NewAccessToken{Name: "plain", Roles: []string{"app"}})
 	manager, _ := k.create(kv.NewAccessToken{Name: "manager", Roles: []string{kv.AuthAdminRole}})
@@ -189,6 +192,7 @@ func TestAccessTokenErrors(t *testing.T) {
 
 // Can must return the same decision over the network and from the member itself.
 func TestCan(t *testing.T) {
+	t.Parallel()
 	k, ctx := newTokenTest(t), t.Context()
 	app, made := k.create(kv.NewAccessToken{Name: "web", Roles: []string{"app"}, Permissions: []kv.Permission{{Access: kv.ReadAccess, Key: []byte{0xff}}}})
 	stranger, err := kv.ParseSecretToken(kv.NewSecretToken())
@@ -230,6 +234,7 @@ func TestCan(t *testing.T) {
 
 // CallHTTP must try the next endpoint if one fails, and must not send a change twice.
 func TestCallHTTPFailover(t *testing.T) {
+	t.Parallel()
 	k, ctx := newTokenTest(t), t.Context()
 	var calls atomic.Int32
 	broken := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -275,6 +280,7 @@ func TestCallHTTPFailover(t *testing.T) {
 // Responses of other servers must cause a clear error. A redirect must not send the
 // token to another server.
 func TestInvalidHTTPResponses(t *testing.T) {
+	t.Parallel()
 	var redirected atomic.Int32
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { redirected.Add(1) }))
 	defer other.Close()

@@ -30,6 +30,7 @@ func openAdmin(t *testing.T, cfg server.Config) (*concord.Node, *client.Client) 
 }
 
 func TestClusterStatusAndMembers(t *testing.T) {
+	t.Parallel()
 	node, c := openAdmin(t, server.Config{})
 	ctx := t.Context()
 	s, err := c.ClusterStatus(ctx)
@@ -55,6 +56,7 @@ func TestClusterStatusAndMembers(t *testing.T) {
 }
 
 func TestClusterSettings(t *testing.T) {
+	t.Parallel()
 	level := new(slog.LevelVar)
 	node, c := openAdmin(t, server.Config{LogLevel: level})
 	ctx := t.Context()
@@ -86,6 +88,7 @@ func TestClusterSettings(t *testing.T) {
 }
 
 func TestTokensByName(t *testing.T) {
+	t.Parallel()
 	k, ctx := newTokenTest(t), t.Context()
 	read := kv.Permission{Access: kv.ReadAccess, Key: []byte("k")}
 	const name = "web/1 ?%" // needs escapes in a path
@@ -102,6 +105,7 @@ func TestTokensByName(t *testing.T) {
 
 // Children must return the same children as kv.Children.
 func TestChildren(t *testing.T) {
+	t.Parallel()
 	node, c := openAdmin(t, server.Config{})
 	ctx := t.Context()
 	for _, key := range []string{"a", "a/b", "a/c:1", "a/c:2", "a/d/e", "a/d/f", "a/\xff", "a/\xff/x", "z"} {

@@ -16,10 +16,12 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // withUsers serves a member with authentication, the user root, and the user alice, who
@@ -27,15 +29,7 @@ import (
 func withUsers(t *testing.T, auth server.AuthConfig) (*concord.Node, string) {
 	t.Helper()
 	ctx := t.Context()
-	node, err := concord.Open(ctx, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := node.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	node := concordtest.Start(t, 1).Node(0)
 	addr, _ := serveCluster(t, node, node, server.Config{Auth: auth})
 	for _, change := range []func() (kv.Header, error){
 		func() (kv.Header, error) { return node.AddUser(ctx, kv.NewUser{Name: "root", Password: "secret"}) },
@@ -81,6 +75,7 @@ func jwtConfig(t *testing.T) server.AuthConfig {
 }
 
 func TestCredentials(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	node, addr := withUsers(t, server.AuthConfig{})
 	as := func(cfg client.Config) *client.Client {
@@ -134,6 +129,7 @@ func TestCredentials(t *testing.T) {
 
 // Text that cannot be sent must be rejected immediately, although no server exists.
 func TestInvalidCharacters(t *testing.T) {
+	t.Parallel()
 	for _, cfg := range []client.Config{{Token: "\ufeffx.1"}, {Token: "caf\xe9"}, {Token: "x\n"}, {User: "caf\xe9"}, {User: "a", Password: "caf\xe9"}} {
 		cfg.Endpoints = []string{"127.0.0.1:1"}
 		if _, err := client.New(cfg); kv.CodeOf(err) != kv.InvalidArgument {
@@ -149,6 +145,7 @@ func TestInvalidCharacters(t *testing.T) {
 
 // Each method for users and roles works over the network.
 func TestManageUsers(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	node, addr := withUsers(t, server.AuthConfig{})
 	c := open(t, client.Config{Endpoints: []string{addr}, User: "root", Password: "secret"})
@@ -203,10 +200,8 @@ func TestManageUsers(t *testing.T) {
 // after authentication was disabled and enabled.
 func TestTokensAreRenewed(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
 	for name, cfg := range map[string]server.AuthConfig{"simple": {TTL: time.Second}, "jwt": jwtConfig(t)} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		virtual.Subtest(t, name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			node, addr := withUsers(t, cfg)
@@ -240,6 +235,7 @@ func TestTokensAreRenewed(t *testing.T) {
 // A watch logs in before it starts. It continues when other roles change, and ends when
 // the user loses the permission.
 func TestWatchAndRights(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	node, addr := withUsers(t, server.AuthConfig{})
@@ -272,6 +268,7 @@ func TestWatchAndRights(t *testing.T) {
 
 // While one call logs in, another call must not wait longer than its own time limit.
 func TestLoginWaitsNoLonger(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -51,6 +51,7 @@ func (b backupServer) start(t *testing.T) (addr string) {
 }
 
 func TestBackupTriesOtherEndpoints(t *testing.T) {
+	t.Parallel()
 	healthy, noLeader := backupServer{parts: []string{"a", "b"}}, backupServer{err: rpctypes.ErrGRPCNoLeader}
 	interrupted := backupServer{parts: []string{"a"}, err: rpctypes.ErrGRPCNoLeader}
 	for name, test := range map[string]struct {

@@ -17,6 +17,7 @@ import (
 
 // A client that has verified one connection must verify the next one too.
 func TestClusterIDOfEachConnection(t *testing.T) {
+	t.Parallel()
 	addr := loopback.For(t)
 	start := func() (*concord.Node, func()) {
 		node, err := concord.Open(t.Context(), t.TempDir())

@@ -29,6 +29,7 @@ func randomFields[T any](rng *rand.Rand) *T {
 }
 
 func TestCombinedRequestsEqualUnaryRequests(t *testing.T) {
+	t.Parallel()
 	for seed := range int64(300) {
 		rng := rand.New(rand.NewSource(seed))
 		op, id, r := randomFields[kv.Op](rng), *randomFields[kv.RequestID](rng), randomFields[kv.Range](rng)

@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // streamStore counts the transactions that arrive on a stream of the service KVStream. A transaction on the key
@@ -89,6 +90,7 @@ func blockOnStream(t *testing.T, c *client.Client, s *streamStore) (cancel func(
 }
 
 func TestStreamsReturnTheResultOfEachCall(t *testing.T) {
+	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	addr, _ := serve(t, s, server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: time.Minute})
@@ -118,6 +120,7 @@ func TestStreamsReturnTheResultOfEachCall(t *testing.T) {
 }
 
 func TestStoreWithCombinedCalls(t *testing.T) {
+	t.Parallel()
 	models := map[kv.Store]*kvtest.Model{}
 	kvtest.Run(t, func(t *testing.T) kv.Store {
 		m := kvtest.NewModel(kv.Limits{})
@@ -132,6 +135,7 @@ func TestStoreWithCombinedCalls(t *testing.T) {
 }
 
 func TestLargeRequestsUseSingleCalls(t *testing.T) {
+	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	addr, _ := serve(t, s, server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: time.Minute})
@@ -144,6 +148,7 @@ func TestLargeRequestsUseSingleCalls(t *testing.T) {
 
 // By default, nginx ends a request whose body exceeds 1 MiB, and a stream is one request.
 func TestStreamsStayBelowTheBodyLimitOfAProxy(t *testing.T) {
+	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	addr, _ := serve(t, s, server.Config{})
 	protocols := new(http.Protocols)
@@ -169,6 +174,7 @@ func TestStreamsStayBelowTheBodyLimitOfAProxy(t *testing.T) {
 
 // A combined write whose connection is lost may have been executed, so only its request ID allows a retry.
 func TestLostCombinedWrite(t *testing.T) {
+	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	first, stop := serve(t, s, server.Config{Drain: time.Millisecond})
 	second, _ := serve(t, s, server.Config{})
@@ -181,6 +187,7 @@ func TestLostCombinedWrite(t *testing.T) {
 }
 
 func TestCancelCallOnStream(t *testing.T) {
+	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	addr, _ := serve(t, s, server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: time.Minute})
@@ -197,7 +204,9 @@ func TestCancelCallOnStream(t *testing.T) {
 }
 
 // The client's timeout also ends a combined call that the server does not answer.
-func TestTimeoutOnStream(t *testing.T) {
+func TestTimeoutOnStream(t *testing.T) { virtual.Run(t, testTimeoutOnStream) }
+
+func testTimeoutOnStream(t *testing.T) {
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	s.canceled = make(chan struct{}) // delays the result
 	addr, _ := serve(t, s, server.Config{})
@@ -214,6 +223,7 @@ func TestTimeoutOnStream(t *testing.T) {
 }
 
 func TestLateResultsReachNoOtherCall(t *testing.T) {
+	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	addr, _ := serve(t, s, server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: time.Minute})
@@ -238,6 +248,7 @@ func TestLateResultsReachNoOtherCall(t *testing.T) {
 
 // Without request IDs, the client can continue on another member only if it knows that a write was not executed.
 func TestStopServerWithStreams(t *testing.T) {
+	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	first, stop := serve(t, s, server.Config{Drain: time.Hour})
 	second, _ := serve(t, s, server.Config{})
@@ -264,6 +275,7 @@ func TestStopServerWithStreams(t *testing.T) {
 }
 
 func TestCallsWithoutStreams(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		cfg     server.Config
 		headers []string
@@ -292,6 +304,7 @@ func TestCallsWithoutStreams(t *testing.T) {
 // Each request on an open stream needs a valid token and the permission.
 func TestStreamsCheckEachCaller(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	node, _ := withUsers(t, server.AuthConfig{})
 	s := newStreamStore(node)
 	addr, _ := serveCluster(t, s, node, server.Config{})
@@ -313,6 +326,7 @@ func TestStreamsCheckEachCaller(t *testing.T) {
 }
 
 func TestRateLimitOnStreams(t *testing.T) {
+	t.Parallel()
 	const burst = 2000
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
 	addr, _ := serve(t, s, server.Config{Clients: server.ClientLimits{Rate: 0.001, Burst: burst, Streams: 1}})

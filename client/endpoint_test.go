@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 func TestInvalidEndpoints(t *testing.T) {
+	t.Parallel()
 	for _, endpoint := range []string{
 		"", "nonsense", "a:", ":", "a:b", "a:0", "a:70000", "ftp://a:1", "http://", "http://a", "http://a:1/path",
 		"user@a:1", "a:1\n", "a:1\nb:2", "a b:1", "\x00a:1", "\xffa:1", "unix://", "[::1:1", "::1:1",
@@ -40,6 +40,7 @@ func TestInvalidEndpoints(t *testing.T) {
 }
 
 func TestValidEndpoints(t *testing.T) {
+	t.Parallel()
 	for _, endpoint := range []string{"a:1", ":1", "[::1]:1", "[fe80::1%eth0]:1", "http://a:1/", "https://a:1", "unix:///s"} {
 		c, err := client.New(client.Config{Endpoints: []string{endpoint}})
 		if err != nil {
@@ -54,11 +55,10 @@ func TestValidEndpoints(t *testing.T) {
 
 // If no endpoint accepts connections, the error contains each endpoint with the reason. It states
 // that the request was not executed, also if the caller's context has a deadline.
-func TestNoEndpointAcceptsConnections(t *testing.T) {
-	var endpoints []string
-	for range 2 {
-		endpoints = append(endpoints, loopback.For(t))
-	}
+func TestNoEndpointAcceptsConnections(t *testing.T) { virtual.Run(t, testNoEndpointAcceptsConnections) }
+
+func testNoEndpointAcceptsConnections(t *testing.T) {
+	endpoints := []string{"127.0.0.1:1", "127.0.0.1:2"}
 	check := func(err error) error {
 		if code := kv.CodeOf(err); code != kv.Unavailable {
 			return fmt.Errorf("code %v, want %v: %w", code, kv.Unavailable, err)
@@ -73,25 +73,25 @@ func TestNoEndpointAcceptsConnections(t *testing.T) {
 		}
 		return nil
 	}
-	withMoreTime(t, func(timeout time.Duration) error {
-		c := open(t, client.Config{Endpoints: endpoints, Timeout: timeout})
-		_, err := kv.Get(t.Context(), c, "a", kv.Strong)
-		if err := check(err); err != nil {
-			return err
-		}
-		_, err = kv.Put(t.Context(), c, "a", "b")
-		if err := check(err); err != nil {
-			return err
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), timeout)
-		defer cancel()
-		_, err = kv.Put(ctx, c, "a", "b")
-		if !errors.Is(err, context.DeadlineExceeded) {
-			return fmt.Errorf("the error does not match context.DeadlineExceeded: %w", err)
-		}
-		return check(err)
-	})
-	c := open(t, client.Config{Endpoints: endpoints})
+	c := open(t, client.Config{Endpoints: endpoints, Timeout: shortTimeout})
+	_, err := kv.Get(t.Context(), c, "a", kv.Strong)
+	if err := check(err); err != nil {
+		t.Fatal(err)
+	}
+	_, err = kv.Put(t.Context(), c, "a", "b")
+	if err := check(err); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), shortTimeout)
+	defer cancel()
+	_, err = kv.Put(ctx, c, "a", "b")
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("the error does not match context.DeadlineExceeded: %v", err)
+	}
+	if err := check(err); err != nil {
+		t.Error(err)
+	}
+	c = open(t, client.Config{Endpoints: endpoints})
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := kv.Put(canceled, c, "a", "b"); !errors.Is(err, context.Canceled) {

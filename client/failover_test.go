@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // cutOff is a member that responds to its clients, but waits for a quorum.
@@ -39,17 +40,19 @@ func (cutOff) CheckPassword(ctx context.Context, _, _ string) (uint64, error) {
 
 func TestLoginLeavesMemberWithoutQuorum(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	virtual.Run(t, testLoginLeavesMemberWithoutQuorum)
+}
+
+func testLoginLeavesMemberWithoutQuorum(t *testing.T) {
 	endpoints := cutOffAndHealthy(t)
-	withMoreTime(t, func(timeout time.Duration) error {
-		cfg := client.Config{Endpoints: endpoints[:1], Stall: time.Hour, Timeout: timeout, User: "u", Password: "p"}
-		if _, err := open(t, cfg).Put(t.Context(), "a", "1"); err == nil || !strings.Contains(err.Error(), "cannot log in") {
-			return errors.Join(errors.New("the error does not name the login"), err)
-		}
-		cfg.Endpoints = endpoints
-		_, err := open(t, cfg).Put(t.Context(), "a", "1")
-		return err
-	})
+	cfg := client.Config{Endpoints: endpoints[:1], Stall: time.Hour, Timeout: shortTimeout, User: "u", Password: "p"}
+	if _, err := open(t, cfg).Put(t.Context(), "a", "1"); err == nil || !strings.Contains(err.Error(), "cannot log in") {
+		t.Errorf("the error does not name the login: %v", err)
+	}
+	cfg.Endpoints = endpoints
+	if _, err := open(t, cfg).Put(t.Context(), "a", "1"); err != nil {
+		t.Error(err)
+	}
 }
 
 func cutOffAndHealthy(t *testing.T) []string {
@@ -61,7 +64,10 @@ func cutOffAndHealthy(t *testing.T) []string {
 
 func TestWriteLeavesMemberWithFullDisk(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	virtual.Run(t, testWriteLeavesMemberWithFullDisk)
+}
+
+func testWriteLeavesMemberWithFullDisk(t *testing.T) {
 	node := concordtest.Start(t, 1).Node(0)
 	full := &failing{Store: node}
 	full.err.Store(new(error(kv.ErrNoSpace)))
@@ -76,16 +82,19 @@ func TestWriteLeavesMemberWithFullDisk(t *testing.T) {
 }
 
 func TestCallLeavesMemberWithoutQuorum(t *testing.T) {
-	t.Parallel()
+	virtual.Run(t, testCallLeavesMemberWithoutQuorum)
+}
+
+func testCallLeavesMemberWithoutQuorum(t *testing.T) {
 	ctx, endpoints := t.Context(), cutOffAndHealthy(t)
-	withMoreTime(t, func(timeout time.Duration) error {
-		cfg := client.Config{Endpoints: endpoints, Stall: time.Hour, Timeout: timeout}
-		_, write := open(t, cfg).Put(ctx, "a", "1")
-		_, read := kv.Get(ctx, open(t, cfg), "a", kv.Strong)
-		cfg.NoRequestIDs = true
-		if _, err := open(t, cfg).Put(ctx, "a", "2"); !errors.Is(err, kv.ErrTimeout) {
-			return errors.Join(errors.New("a write without a request ID has not waited for its outcome"), err)
-		}
-		return errors.Join(write, read)
-	})
+	cfg := client.Config{Endpoints: endpoints, Stall: time.Hour, Timeout: shortTimeout}
+	_, write := open(t, cfg).Put(ctx, "a", "1")
+	_, read := kv.Get(ctx, open(t, cfg), "a", kv.Strong)
+	cfg.NoRequestIDs = true
+	if _, err := open(t, cfg).Put(ctx, "a", "2"); !errors.Is(err, kv.ErrTimeout) {
+		t.Errorf("a write without a request ID has not waited for its outcome: %v", err)
+	}
+	if err := errors.Join(write, read); err != nil {
+		t.Error(err)
+	}
 }

@@ -18,6 +18,7 @@ import (
 )
 
 func TestResponseAboveTheLimit(t *testing.T) {
+	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, `"%s%s"`, strings.Repeat("x", 16<<20-2), r.URL.RawQuery)
 	}))
@@ -39,6 +40,7 @@ func TestResponseAboveTheLimit(t *testing.T) {
 }
 
 func TestConnectFailures(t *testing.T) {
+	t.Parallel()
 	start := func(cfg *tls.Config) *httptest.Server {
 		s := httptest.NewUnstartedServer(http.NotFoundHandler())
 		s.TLS, s.EnableHTTP2, s.Config.ErrorLog = cfg, true, slog.NewLogLogger(slog.DiscardHandler, 0)

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/certstest"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // proxy forwards connections to a server. It can close them or discard their data.
@@ -36,10 +37,7 @@ type proxy struct {
 }
 
 func newProxy(t testing.TB, target string) *proxy {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := virtual.Listen(t)
 	p := &proxy{Listener: l, target: target, conns: map[net.Conn]struct{}{}}
 	p.wg.Go(func() {
 		for {
@@ -65,7 +63,7 @@ func (p *proxy) pass(c net.Conn) {
 	p.mu.Lock()
 	target := p.target
 	p.mu.Unlock()
-	s, err := net.Dial("tcp", target)
+	s, err := virtual.Dial(context.Background(), target)
 	if err != nil {
 		return
 	}
@@ -134,7 +132,9 @@ func (p *proxy) setTarget(addr string) {
 }
 
 // Three servers stop one after another. The client must continue with the remaining ones.
-func TestFailover(t *testing.T) {
+func TestFailover(t *testing.T) { virtual.Run(t, testFailover) }
+
+func testFailover(t *testing.T) {
 	m := kvtest.NewModel(kv.Limits{})
 	var addrs []string
 	var stops []func()
@@ -159,32 +159,24 @@ func TestFailover(t *testing.T) {
 		}
 	}
 	stops[2]()
-	withMoreTime(t, func(timeout time.Duration) error {
-		c := open(t, client.Config{Endpoints: addrs, Timeout: timeout})
-		_, err := kv.Put(ctx, c, "a", "b")
-		if kv.CodeOf(err) != kv.Unavailable || errors.Is(err, kv.ErrUnavailable) {
-			return fmt.Errorf("without a server the put cannot have been executed, but the error is: %w", err)
-		}
-		return nil
-	})
+	c = open(t, client.Config{Endpoints: addrs, Timeout: shortTimeout})
+	_, err := kv.Put(ctx, c, "a", "b")
+	if kv.CodeOf(err) != kv.Unavailable || errors.Is(err, kv.ErrUnavailable) {
+		t.Errorf("without a server the put cannot have been executed, but the error is: %v", err)
+	}
 }
 
-// A server receives requests but does not respond. The client must detect this and use the other
-// server. On a busy machine this can take longer, so the fastest of several attempts counts.
-func TestFrozenServer(t *testing.T) {
+// A server receives requests but does not respond. The client must detect this and use the other server.
+func TestFrozenServer(t *testing.T) { virtual.Run(t, testFrozenServer) }
+
+func testFrozenServer(t *testing.T) {
 	m := kvtest.NewModel(kv.Limits{})
 	a, _ := serve(t, m, server.Config{})
 	b, _ := serve(t, m, server.Config{})
-	best := time.Hour
-	for range 5 {
-		best = min(best, failoverTime(t, a, b))
-		if best < 3*time.Second {
-			break
-		}
-	}
+	took := failoverTime(t, a, b)
 	// gRPC's keep-alive alone would close the connection after 13 s.
-	if best > 5*time.Second {
-		t.Errorf("the client used the other server only after %v, want less than 5s", best)
+	if took > 5*time.Second {
+		t.Errorf("the client used the other server only after %v, want less than 5s", took)
 	}
 }
 
@@ -212,8 +204,9 @@ func failoverTime(t *testing.T, a, b string) time.Duration {
 
 // A server accepts connections but does not respond. A call of the HTTP API must use the other
 // server, although its time limit is the same.
-func TestCallHTTPWithSilentServer(t *testing.T) {
-	t.Parallel()
+func TestCallHTTPWithSilentServer(t *testing.T) { virtual.Run(t, testCallHTTPWithSilentServer) }
+
+func testCallHTTPWithSilentServer(t *testing.T) {
 	addr, _ := serve(t, kvtest.NewModel(kv.Limits{}), server.Config{LogLevel: new(slog.LevelVar)})
 	silent := newProxy(t, addr)
 	silent.frozen.Store(true)
@@ -275,6 +268,7 @@ func (l *losing) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 // The responses of successful writes are lost. With request IDs, the retry must not
 // execute the write again. Without them, the client must report an unknown outcome.
 func TestRetryOnce(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"leader changed", "connection lost"} {
 		t.Run(how, func(t *testing.T) {
 			m := kvtest.NewModel(kv.Limits{})
@@ -309,7 +303,9 @@ func TestRetryOnce(t *testing.T) {
 
 // Connections and servers of a watch fail while writes continue. The watch must yield
 // each change once and in order.
-func TestWatchResumes(t *testing.T) {
+func TestWatchResumes(t *testing.T) { virtual.Run(t, testWatchResumes) }
+
+func testWatchResumes(t *testing.T) {
 	const writes = 400
 	m := kvtest.NewModel(kv.Limits{})
 	a, _ := serve(t, m, server.Config{})
@@ -383,7 +379,9 @@ func (a *failing) Watch(context.Context, kv.WatchRequest) iter.Seq2[kv.WatchBatc
 
 // Each error of a store must arrive at the client with the same identity, code and
 // certainty of the outcome.
-func TestErrors(t *testing.T) {
+func TestErrors(t *testing.T) { virtual.Run(t, testErrors) }
+
+func testErrors(t *testing.T) {
 	a := &failing{Store: kvtest.NewModel(kv.Limits{})}
 	addr, _ := serveCluster(t, a, singleMember{store: a.Store, id: 1}, server.Config{})
 	for _, want := range []error{
@@ -397,22 +395,19 @@ func TestErrors(t *testing.T) {
 	} {
 		a.err.Store(&want)
 		// The client retries some errors until its timeout.
-		withMoreTime(t, func(timeout time.Duration) error {
-			c := open(t, client.Config{Endpoints: []string{addr}, NoRequestIDs: true, Timeout: timeout})
-			// Errors have no header. A successful call lets the client detect that
-			// the server is Concord.
-			if _, err := c.Range(t.Context(), kv.Range{Key: []byte("a")}); err != nil {
-				return err
-			}
-			_, err := kv.Put(t.Context(), c, "a", "b")
-			if !errors.Is(err, want) || kv.CodeOf(err) != kv.CodeOf(want) {
-				return fmt.Errorf("%w arrived as %w with the code %v", want, err, kv.CodeOf(err))
-			}
-			if got := errors.Is(err, kv.ErrUnavailable); got != errors.Is(want, kv.ErrUnavailable) {
-				return fmt.Errorf("%w arrived as %w; its outcome is unknown: %v", want, err, got)
-			}
-			return nil
-		})
+		c := open(t, client.Config{Endpoints: []string{addr}, NoRequestIDs: true, Timeout: shortTimeout})
+		// Errors have no header. A successful call lets the client detect that
+		// the server is Concord.
+		if _, err := c.Range(t.Context(), kv.Range{Key: []byte("a")}); err != nil {
+			t.Fatal(err)
+		}
+		_, err := kv.Put(t.Context(), c, "a", "b")
+		if !errors.Is(err, want) || kv.CodeOf(err) != kv.CodeOf(want) {
+			t.Errorf("%v arrived as %v with the code %v", want, err, kv.CodeOf(err))
+		}
+		if got := errors.Is(err, kv.ErrUnavailable); got != errors.Is(want, kv.ErrUnavailable) {
+			t.Errorf("%v arrived as %v; its outcome is unknown: %v", want, err, got)
+		}
 	}
 	c := open(t, client.Config{Endpoints: []string{addr}, NoRequestIDs: true})
 	wrapped := kv.Errorf(kv.InvalidArgument, "key of 9 bytes: %w", kv.ErrKeyTooLarge)
@@ -431,6 +426,7 @@ func TestErrors(t *testing.T) {
 
 // Close must end watches and reject further calls.
 func TestClose(t *testing.T) {
+	t.Parallel()
 	m := kvtest.NewModel(kv.Limits{})
 	addr, _ := serve(t, m, server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}})
@@ -458,6 +454,7 @@ func TestClose(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
+	t.Parallel()
 	m := kvtest.NewModel(kv.Limits{})
 	addr, _ := serve(t, m, server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}})
@@ -481,8 +478,9 @@ func TestCluster(t *testing.T) {
 }
 
 // Silent servers must not use up the time limit of a call, even if it is shorter than the other time limits.
-func TestShortCallWithSilentServers(t *testing.T) {
-	t.Parallel()
+func TestShortCallWithSilentServers(t *testing.T) { virtual.Run(t, testShortCallWithSilentServers) }
+
+func testShortCallWithSilentServers(t *testing.T) {
 	addr, _ := serve(t, kvtest.NewModel(kv.Limits{}), server.Config{LogLevel: new(slog.LevelVar)})
 	silent := newProxy(t, addr)
 	silent.frozen.Store(true)
@@ -492,9 +490,9 @@ func TestShortCallWithSilentServers(t *testing.T) {
 			return c.CallHTTP(t.Context(), http.MethodGet, "/v1/log-level", nil, nil)
 		},
 	} {
-		withMoreTime(t, func(timeout time.Duration) error {
-			endpoints := []string{silent.addr(), silent.addr(), addr}
-			return call(open(t, client.Config{Endpoints: endpoints, Timeout: timeout, DialTimeout: time.Hour, Stall: time.Hour}))
-		})
+		endpoints := []string{silent.addr(), silent.addr(), addr}
+		if err := call(open(t, client.Config{Endpoints: endpoints, Timeout: shortTimeout, DialTimeout: time.Hour, Stall: time.Hour})); err != nil {
+			t.Error(err)
+		}
 	}
 }

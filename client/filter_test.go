@@ -89,6 +89,7 @@ func serveAsEtcd(t *testing.T, addr string) string {
 // TestFilter runs the same queries on a server that supports conditions, and on a server that ignores them.
 func TestFilter(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	for _, kind := range []string{"concord", "etcd"} {
 		t.Run(kind, func(t *testing.T) {
 			m := kvtest.NewModel(kv.Limits{})
@@ -176,6 +177,7 @@ func testWatchFiltered(t *testing.T, m kv.KV, c *client.Client) {
 // TestWatchFilteredAfterCompaction compacts changes before the watch has received them. The watch must yield
 // the keys that differ, and continue.
 func TestWatchFilteredAfterCompaction(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		watch client.FilteredWatch
 		want  []string
@@ -224,6 +226,7 @@ func TestWatchFilteredAfterCompaction(t *testing.T) {
 // TestWatchFilteredAdvances checks that a watch reports the current revision while no change matches. A new
 // stream then starts after the compacted revisions.
 func TestWatchFilteredAdvances(t *testing.T) {
+	t.Parallel()
 	m := kvtest.NewModel(kv.Limits{})
 	first, stopFirst := serve(t, m, server.Config{})
 	second, _ := serve(t, m, server.Config{})
@@ -261,6 +264,7 @@ func TestWatchFilteredAdvances(t *testing.T) {
 // TestProgressRetainsServerKind requests a progress notification, whose header has none of Concord's fields.
 // The client must then still accept requests that etcd does not support, such as a TTL.
 func TestProgressRetainsServerKind(t *testing.T) {
+	t.Parallel()
 	m := kvtest.NewModel(kv.Limits{})
 	addr, _ := serve(t, m, server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}})

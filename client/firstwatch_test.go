@@ -8,10 +8,13 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // The first call of a client is a watch, which must log in again when authentication is enabled.
-func TestFirstWatchSurvivesEnableAuth(t *testing.T) {
+func TestFirstWatchSurvivesEnableAuth(t *testing.T) { virtual.Run(t, testFirstWatchSurvivesEnableAuth) }
+
+func testFirstWatchSurvivesEnableAuth(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	node, addr := withUsers(t, server.AuthConfig{})

@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // afterTxnStore calls a function between the execution of a transaction and its response.
@@ -24,7 +25,9 @@ func (s afterTxnStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 }
 
 // Before its first response, a client does not know whether the server detects repeated writes.
-func TestFirstWriteSurvivesOutage(t *testing.T) {
+func TestFirstWriteSurvivesOutage(t *testing.T) { virtual.Run(t, testFirstWriteSurvivesOutage) }
+
+func testFirstWriteSurvivesOutage(t *testing.T) {
 	p := newProxy(t, "")
 	addr, _ := serve(t, afterTxnStore{kvtest.NewModel(kv.Limits{}), sync.OnceFunc(func() {
 		p.setDown(true)

@@ -13,12 +13,16 @@ import (
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // A watch of a client waits silently for another member, so the packages that use watches must detect an outage themselves.
 func TestSignalsReportAnOutage(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	virtual.Run(t, testSignalsReportAnOutage)
+}
+
+func testSignalsReportAnOutage(t *testing.T) {
 	cluster := concordtest.Start(t, 3)
 	cluster.WaitReady()
 	addr, _ := serveCluster(t, cluster.Node(2), cluster.Node(2), server.Config{})

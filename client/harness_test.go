@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -58,7 +58,7 @@ func serve(t testing.TB, store kv.Store, cfg server.Config) (addr string, stop f
 func serveCluster(t testing.TB, store kv.Store, cluster kv.Cluster, cfg server.Config) (addr string, stop func()) {
 	t.Helper()
 	if cfg.Listeners == nil {
-		cfg.Listeners = []net.Listener{listenAt(t, loopback.For(t))} // after stop, no other test gets the address
+		cfg.Listeners = []net.Listener{virtual.Listen(t)}
 	}
 	cfg.Drain = cmp.Or(cfg.Drain, 200*time.Millisecond)
 	s, err := server.New(store, cluster, cfg)
@@ -100,21 +100,8 @@ func open(t testing.TB, cfg client.Config) *client.Client {
 	return c
 }
 
-// withMoreTime repeats try with longer timeouts until it succeeds. On a busy machine, a
-// short timeout can expire before the expected error occurs.
-func withMoreTime(t testing.TB, try func(timeout time.Duration) error) {
-	t.Helper()
-	for timeout := 300 * time.Millisecond; ; timeout *= 4 {
-		err := try(timeout)
-		if err == nil {
-			return
-		}
-		if timeout > 30*time.Second {
-			t.Errorf("with a timeout of %v: %v", timeout, err)
-			return
-		}
-	}
-}
+// shortTimeout is only for tests in virtual time. In real time, it could expire before the expected error occurs.
+const shortTimeout = 300 * time.Millisecond
 
 // The client with a server must behave like every other store.
 func TestStore(t *testing.T) {

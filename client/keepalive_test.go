@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // partitionedStore does not respond to renewals, like a member without a connection to the leader.
@@ -21,8 +22,9 @@ func (partitionedStore) KeepAlive(ctx context.Context, _ kv.LeaseID) (kv.LeaseRe
 }
 
 // If a member does not respond to a renewal, the client sends the renewal to the next one.
-func TestKeepAliveOnPartitionedMember(t *testing.T) {
-	t.Parallel()
+func TestKeepAliveOnPartitionedMember(t *testing.T) { virtual.Run(t, testKeepAliveOnPartitionedMember) }
+
+func testKeepAliveOnPartitionedMember(t *testing.T) {
 	m := kvtest.NewModel(kv.Limits{})
 	lost, _ := serve(t, partitionedStore{m}, server.Config{})
 	other, _ := serve(t, m, server.Config{})
@@ -39,7 +41,10 @@ func TestKeepAliveOnPartitionedMember(t *testing.T) {
 // If the deadline of a renewal is earlier than twice Config.Stall, the client still tries the next member.
 func TestKeepAliveWithEarlyDeadline(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	virtual.Run(t, testKeepAliveWithEarlyDeadline)
+}
+
+func testKeepAliveWithEarlyDeadline(t *testing.T) {
 	m := kvtest.NewModel(kv.Limits{})
 	lost, _ := serve(t, partitionedStore{m}, server.Config{})
 	other, _ := serve(t, m, server.Config{})

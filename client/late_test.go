@@ -13,11 +13,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // The first attempt waits in a member that is cut off, and the state machine rejects the second attempt. The
 // rejection is not final, because the first attempt can run when the partition ends.
 func TestRejectedWriteIsNotExecutedLater(t *testing.T) {
+	virtual.Run(t, testRejectedWriteIsNotExecutedLater)
+}
+
+func testRejectedWriteIsNotExecutedLater(t *testing.T) {
 	ctx, c := t.Context(), concordtest.Start(t, 3)
 	leader := c.Leader()
 	cutOff := (leader + 1) % 3
@@ -48,6 +53,7 @@ func (s scripted) KeepAlive(context.Context, kv.LeaseID) (kv.LeaseResult, error)
 
 // After an attempt with an unknown outcome, no error of a write is definite. The errors of reads and renewals are.
 func TestWriteWithDefiniteErrorNeverTakesEffect(t *testing.T) {
+	t.Parallel()
 	s := scripted{kvtest.NewModel(kv.Limits{}), make(chan error, 2)}
 	addr, _ := serve(t, s, server.Config{})
 	ctx, c := t.Context(), open(t, client.Config{Endpoints: []string{addr}})
@@ -88,7 +94,7 @@ func (s *overloadedOnce) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error
 // The first copy of the release must not end the second acquisition.
 func TestLateReleaseLeavesTheNextAcquisition(t *testing.T) {
 	for name, noIDs := range map[string]bool{"default client and one overload": false, "NoRequestIDs": true} {
-		t.Run(name, func(t *testing.T) {
+		virtual.Subtest(t, name, func(t *testing.T) {
 			ctx, c := t.Context(), concordtest.Start(t, 3)
 			leader := c.Leader()
 			cutOff, healthy := (leader+1)%3, &overloadedOnce{Store: c.Node(leader)}

@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // listedMember is a member of a cluster whose members advertise addrs.
@@ -55,6 +56,7 @@ func storeWith(t *testing.T, keysAndValues ...string) kv.Store {
 
 func TestLearnMembers(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	cert, pool := certstest.New(t, "test")
 	for name, c := range map[string]struct {
 		useTLS, proxied, foreign, takenOver bool
@@ -125,6 +127,7 @@ func TestLearnMembers(t *testing.T) {
 
 // The new cluster has the same ID, and higher revisions than the watch. Only the values show that it is another one.
 func TestStateWatchAfterReplacement(t *testing.T) {
+	t.Parallel()
 	addr, stop := serve(t, storeWith(t, "p/a", "old", "p/b", "same"), server.Config{})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -152,13 +155,14 @@ func (silentReads) Range(ctx context.Context, _ kv.Range) (kv.RangeResult, error
 }
 
 func TestTimeoutOfReadMentionsNoChange(t *testing.T) {
+	virtual.Run(t, testTimeoutOfReadMentionsNoChange)
+}
+
+func testTimeoutOfReadMentionsNoChange(t *testing.T) {
 	s := storeWith(t)
 	addr, _ := serveCluster(t, silentReads{s}, singleMember{store: s, id: 1}, server.Config{})
-	withMoreTime(t, func(timeout time.Duration) error {
-		_, err := open(t, client.Config{Endpoints: []string{addr}, Timeout: timeout}).Range(t.Context(), kv.Range{Key: []byte("k")})
-		if !errors.Is(err, kv.ErrTimeout) || strings.Contains(err.Error(), "change") {
-			return errors.Join(errors.New("want a timeout without a change"), err)
-		}
-		return nil
-	})
+	_, err := open(t, client.Config{Endpoints: []string{addr}, Timeout: shortTimeout}).Range(t.Context(), kv.Range{Key: []byte("k")})
+	if !errors.Is(err, kv.ErrTimeout) || strings.Contains(err.Error(), "change") {
+		t.Errorf("want a timeout without a change: %v", err)
+	}
 }

@@ -36,6 +36,7 @@ func TestNode(t *testing.T) {
 // A client writes and watches while the member restarts. Each write must succeed, and
 // the watch must yield every change once.
 func TestNodeRestart(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	up := func() (*concord.Node, string, func()) {
 		n, err := concord.Open(t.Context(), dir)

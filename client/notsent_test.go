@@ -32,6 +32,7 @@ func TestNotSentRetainsTheReason(t *testing.T) {
 }
 
 func TestConnectTimeout(t *testing.T) {
+	t.Parallel()
 	c, err := New(Config{Endpoints: []string{"127.0.0.1:1"}, ConnectTimeout: 50 * time.Millisecond, Timeout: time.Hour})
 	if err != nil {
 		t.Fatal(err)
@@ -44,6 +45,7 @@ func TestConnectTimeout(t *testing.T) {
 
 // gRPC returns a bare io.EOF if it repeats a call after a GOAWAY, and the next server rejects the call before its request is sent.
 func TestEOFIsALostConnection(t *testing.T) {
+	t.Parallel()
 	c, err := New(Config{Endpoints: []string{"127.0.0.1:1"}})
 	if err != nil {
 		t.Fatal(err)

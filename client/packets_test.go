@@ -40,6 +40,7 @@ func (c countedConn) Read(p []byte) (int, error) {
 
 // TestCallsWithoutPings checks that a call needs only its request and its response.
 func TestCallsWithoutPings(t *testing.T) {
+	t.Parallel()
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -31,6 +31,7 @@ var (
 )
 
 func TestReady(t *testing.T) {
+	t.Parallel()
 	addr, stop := serve(t, kvtest.NewModel(kv.Limits{}), server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}})
 	if err := c.Ready(t.Context()); err != nil {

@@ -11,6 +11,7 @@ import (
 // Requests can begin and end in any order. Each ID must be new, and no request in
 // progress may be outside the window of its client ID, where a retry would be rejected.
 func TestRequestIDs(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		clients := byte(0)
 		ids := requestIDs{random: func() (id [16]byte) {

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // follower yields the values of the keys that start with "a", after each change.
@@ -131,8 +132,7 @@ func TestFollowers(t *testing.T) {
 	}
 	for event, test := range events {
 		for name, follow := range followers {
-			t.Run(event+"/"+name, func(t *testing.T) {
-				t.Parallel()
+			virtual.Subtest(t, event+"/"+name, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				test(t, func(cfg client.Config) following {
@@ -241,6 +241,7 @@ func followChangedRole(t *testing.T, start startFollower) {
 
 // A watch without a copy of the keys cannot continue in another cluster, and must say so.
 func TestWatchReportsReplacedCluster(t *testing.T) {
+	t.Parallel()
 	old := kvtest.NewModel(kv.Limits{})
 	oldAddr, stop := serve(t, old, server.Config{})
 	nextAddr, _ := serve(t, kvtest.NewModel(kv.Limits{}), server.Config{})

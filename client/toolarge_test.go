@@ -14,6 +14,7 @@ import (
 // The API layer rejects requests above its own limits, and gRPC rejects larger messages
 // without reading them. In both cases the error contains the size and the limit.
 func TestRequestTooLarge(t *testing.T) {
+	t.Parallel()
 	limits := kv.Limits{RequestBytes: 1 << 20, Ops: 2}
 	addr, _ := serve(t, kvtest.NewModel(limits), server.Config{Limits: limits})
 	c := open(t, client.Config{Endpoints: []string{addr}})

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 func TestBadAuthToken(t *testing.T) {
+	t.Parallel()
 	for _, cfg := range []AuthConfig{{Token: "nosuch"}, {TTL: -1}, {Token: "jwt,sign-method=RS256,pub-key=/nonexistent"}} {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		l, err := net.Listen("tcp", loopback.For(t))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,6 +25,7 @@ import (
 // on, all clients get only health and version, with any credentials. Afterwards
 // root may do everything except disable it.
 func TestAuthRequired(t *testing.T) {
+	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -157,6 +158,7 @@ func callsByName(conn *grpc.ClientConn) map[string]func(context.Context) error {
 // TestALPNPrefersHTTP1 checks that clients that offer HTTP/2 and HTTP/1.1, such as curl and
 // Prometheus, receive pages. This must also work with GetConfigForClient.
 func TestALPNPrefersHTTP1(t *testing.T) {
+	t.Parallel()
 	cert, pool := certstest.New(t, "test")
 	fixed := &tls.Config{Certificates: []tls.Certificate{cert}}
 	followed := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {

@@ -55,6 +55,7 @@ func addPasswordlessUsers(t *testing.T, ctx context.Context, node *concord.Node)
 // TestCertificateIdentifiesUser checks that the common name of a client certificate is the user of
 // gRPC calls, but not of calls through the JSON gateway.
 func TestCertificateIdentifiesUser(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	node, err := concord.Open(ctx, t.TempDir())

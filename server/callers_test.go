@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // teamCluster has an administrator, and the access token "team" for the prefix in/.
@@ -71,8 +72,9 @@ func (f *teamCluster) withCookie(method, path string) *http.Response {
 	return resp
 }
 
-func TestLimitsOfOneToken(t *testing.T) {
-	t.Parallel()
+func TestLimitsOfOneToken(t *testing.T) { virtual.Run(t, testLimitsOfOneToken) }
+
+func testLimitsOfOneToken(t *testing.T) {
 	f, ctx := newTeamCluster(t), t.Context()
 	team := f.clientWith(1, f.secret)
 	f.openWatch(f.members[1], f.secret)
@@ -98,8 +100,9 @@ func TestLimitsOfOneToken(t *testing.T) {
 	}
 }
 
-func TestRequestIDsOfGreedyTokens(t *testing.T) {
-	t.Parallel()
+func TestRequestIDsOfGreedyTokens(t *testing.T) { virtual.Run(t, testRequestIDsOfGreedyTokens) }
+
+func testRequestIDsOfGreedyTokens(t *testing.T) {
 	f := newTeamCluster(t)
 	// The member admits the key before it reads the body, so these requests need no write.
 	send := func(token string, key int) int {
@@ -145,7 +148,10 @@ func (f *teamCluster) flood(name string, limited func() bool) {
 
 func TestRateOfOneToken(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	virtual.Run(t, testRateOfOneToken)
+}
+
+func testRateOfOneToken(t *testing.T) {
 	f, ctx := newTeamCluster(t), t.Context()
 	team, key := f.clientWith(1, f.secret), []byte("in/key")
 	lease, err := team.Grant(ctx, kv.Grant{TTL: time.Hour})
@@ -199,8 +205,9 @@ func TestRateOfOneToken(t *testing.T) {
 	f.must(team.Revoke(ctx, lease.ID))
 }
 
-func TestSuspendAndResume(t *testing.T) {
-	t.Parallel()
+func TestSuspendAndResume(t *testing.T) { virtual.Run(t, testSuspendAndResume) }
+
+func testSuspendAndResume(t *testing.T) {
 	f := newTeamCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -248,8 +255,9 @@ func TestSuspendAndResume(t *testing.T) {
 	}
 }
 
-func TestCallersWithoutQuorum(t *testing.T) {
-	t.Parallel()
+func TestCallersWithoutQuorum(t *testing.T) { virtual.Run(t, testCallersWithoutQuorum) }
+
+func testCallersWithoutQuorum(t *testing.T) {
 	f := newTeamCluster(t)
 	f.cluster.Kill(1)
 	f.cluster.Kill(2)
@@ -258,8 +266,9 @@ func TestCallersWithoutQuorum(t *testing.T) {
 	}
 }
 
-func TestUserWithNameOfToken(t *testing.T) {
-	t.Parallel()
+func TestUserWithNameOfToken(t *testing.T) { virtual.Run(t, testUserWithNameOfToken) }
+
+func testUserWithNameOfToken(t *testing.T) {
 	f, ctx := newTeamCluster(t), t.Context()
 	f.change(kv.TokenChange{Leases: new(int64(1))})
 	f.must(nil, f.admin.SetLeaseRules(ctx, kv.LeaseRules{Protect: true}))
@@ -281,6 +290,10 @@ func TestUserWithNameOfToken(t *testing.T) {
 }
 
 func TestReportKeepsThePermittedPrefixes(t *testing.T) {
+	virtual.Run(t, testReportKeepsThePermittedPrefixes)
+}
+
+func testReportKeepsThePermittedPrefixes(t *testing.T) {
 	f := newTeamCluster(t)
 	team, r := f.clientWith(1, f.secret), kv.ConfigReader{ID: "a", Name: "web", Prefixes: []string{"out/"}}
 	if err := team.ReportReader(t.Context(), r); !errors.Is(err, kv.ErrPermissionDenied) {

@@ -114,6 +114,7 @@ func codeOfResult(t *testing.T, result extension.Item) codes.Code {
 }
 
 func TestCombinedCallsHaveTheirOwnResults(t *testing.T) {
+	t.Parallel()
 	stream, store, _ := openCallStream(t, extension.CombinedMethod)
 	late := readItem(2, "wait")
 	late.TimeoutMs = 1
@@ -136,6 +137,7 @@ func TestCombinedCallsHaveTheirOwnResults(t *testing.T) {
 }
 
 func TestCombinedCallsExpireSeparately(t *testing.T) {
+	t.Parallel()
 	stream, store, _ := openCallStream(t, extension.CombinedMethod)
 	began := time.Now()
 	for _, ms := range []uint64{3_600_000, 40, 1, 20} {
@@ -156,6 +158,7 @@ func TestCombinedCallsExpireSeparately(t *testing.T) {
 }
 
 func TestLargeCombinedResultDoesNotDelayOthers(t *testing.T) {
+	t.Parallel()
 	stream, store, _ := openCallStream(t, extension.CombinedMethod)
 	value := bytes.Repeat([]byte("0123456789"), 100_000)
 	if _, err := kv.Put(t.Context(), store, "large", value); err != nil {
@@ -179,6 +182,7 @@ func TestLargeCombinedResultDoesNotDelayOthers(t *testing.T) {
 }
 
 func TestCombinedStreamLimitsItsCalls(t *testing.T) {
+	t.Parallel()
 	stream, store, _ := openCallStream(t, extension.CombinedMethod)
 	const calls = extension.MaxCombinedCalls + 100
 	for call := range uint64(calls) {
@@ -193,6 +197,7 @@ func TestCombinedStreamLimitsItsCalls(t *testing.T) {
 }
 
 func TestInvalidCombinedMessages(t *testing.T) {
+	t.Parallel()
 	for name, message := range map[string]extension.Batch{
 		"unknown kind":  extension.Batch(nil).Append(extension.Item{Call: 1, Kind: extension.KindResponse}),
 		"repeated call": extension.Batch(nil).Append(readItem(1, "wait")).Append(readItem(1, "wait")),
@@ -212,6 +217,7 @@ func TestInvalidCombinedMessages(t *testing.T) {
 
 // Released clients send one call at a time, and rely on the status of a member that stops.
 func TestStopCompletesTheCallOfASequentialStream(t *testing.T) {
+	t.Parallel()
 	stream, store, stop := openCallStream(t, extension.KVStreamMethods[pb.KV_Range_FullMethodName])
 	if err := stream.SendMsg(&pb.RangeRequest{Key: []byte("wait")}); err != nil {
 		t.Fatal(err)

@@ -10,10 +10,12 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // browser is a client with cookies that follows no redirects.
@@ -25,8 +27,10 @@ type browser struct {
 
 func newBrowser(t *testing.T, addr string) *browser {
 	jar, _ := cookiejar.New(nil) // never fails
+	transport := virtual.Transport()
+	transport.DisableKeepAlives = true
 	return &browser{t, "http://" + addr, &http.Client{
-		Jar: jar, Transport: &http.Transport{DisableKeepAlives: true},
+		Jar: jar, Transport: transport,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 }
@@ -58,6 +62,7 @@ func (b *browser) expect(request, header, body string, status int, want string) 
 }
 
 func TestConsoleFiles(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{})
 	b := newBrowser(t, addrs[0].String())
 	b.expect("GET /ui/", "", "", 404, "")
@@ -84,6 +89,7 @@ func TestConsoleFiles(t *testing.T) {
 }
 
 func TestConsoleWhileStarting(t *testing.T) {
+	t.Parallel()
 	for _, enabled := range []bool{false, true} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -109,11 +115,7 @@ const withCookie = "Concord-Cookie: true"
 func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string) {
 	t.Helper()
 	ctx := t.Context()
-	node, err := concord.Open(ctx, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = node.Close() })
+	node = concordtest.Start(t, 1).Node(0)
 	must := func(_ kv.Header, err error) {
 		t.Helper()
 		if err != nil {
@@ -138,6 +140,7 @@ func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string)
 }
 
 func TestLoginPage(t *testing.T) {
+	t.Parallel()
 	node, _, _ := startWithUsers(t)
 	for enabled, want := range map[bool]string{true: `{"cluster":"prod","passwords":true}`, false: `{"cluster":"","passwords":false}`} {
 		addrs, _ := start(t, node, node, server.Config{HTTP: server.HTTPConfig{Console: enabled, ConsoleName: "prod"}})
@@ -146,6 +149,7 @@ func TestLoginPage(t *testing.T) {
 }
 
 func TestListWithoutInternalKeys(t *testing.T) {
+	t.Parallel()
 	_, b, _ := startWithUsers(t)
 	b.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")
 	for _, key := range []string{"_concord/a", "_concord/b", "a/jobs/0000000000000001-x-0", "a/jobs/mine", "b"} {
@@ -160,6 +164,7 @@ func TestListWithoutInternalKeys(t *testing.T) {
 }
 
 func TestLoginCookie(t *testing.T) {
+	t.Parallel()
 	node, b, token := startWithUsers(t)
 	const alice = `{"user":"alice","password":"pw-alice"}`
 	b.expect("POST /v1/login", "", alice, 400, "Concord-Cookie")
@@ -202,6 +207,7 @@ func TestLoginCookie(t *testing.T) {
 }
 
 func TestDeleteOnlyListedKeysOfOneCluster(t *testing.T) {
+	t.Parallel()
 	node, b, token := startWithUsers(t)
 	b.expect("GET /v1/keys/app/a", "Concord-Cluster: 1\nAuthorization: "+token, "", 409, "another cluster")
 	b.expect("POST /v1/login", withCookie, `{"user":"alice","password":"pw-alice"}`, 200, "")
@@ -218,6 +224,7 @@ func TestDeleteOnlyListedKeysOfOneCluster(t *testing.T) {
 }
 
 func TestUsersLeasesAndAlarms(t *testing.T) {
+	t.Parallel()
 	node, b, _ := startWithUsers(t)
 	b.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")
 	b.expect("GET /v1/auth/users", withCookie, "", 200, `"alice"`)

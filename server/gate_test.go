@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // invalidFilter cannot be compiled. An error about it shows that the server has tried.
@@ -39,7 +39,7 @@ func addInvalidFilter(m protoreflect.Message) {
 // response, which is "100 Continue" if the server reads the body.
 func requestWithoutBody(t *testing.T, p *memberServer, method, target, token string, length int) (code int, text string) {
 	t.Helper()
-	c, err := net.Dial("tcp", p.Addrs()[0].String())
+	c, err := virtual.Dial(t.Context(), p.Addrs()[0].String())
 	must(t, err)
 	defer c.Close()
 	must(t, c.SetDeadline(time.Now().Add(callTimeout)))
@@ -59,7 +59,9 @@ func requestWithoutBody(t *testing.T, p *memberServer, method, target, token str
 
 // A caller without valid credentials must be rejected before the server compiles a filter, or reads
 // the body of a request to the HTTP API.
-func TestCallerIsCheckedFirst(t *testing.T) {
+func TestCallerIsCheckedFirst(t *testing.T) { virtual.Run(t, testCallerIsCheckedFirst) }
+
+func testCallerIsCheckedFirst(t *testing.T) {
 	f := newRightsCluster(t)
 	p := f.members[0]
 	for token, want := range map[string]string{"": nobody, "abcdefghijklmnop.12": badToken, kv.NewSecretToken(): badToken} {
@@ -100,6 +102,10 @@ func TestCallerIsCheckedFirst(t *testing.T) {
 // The gateway decodes a small request before it checks the caller, because etcd reports an invalid request
 // first. It must not read a large one.
 func TestGatewayChecksCallerOfLargeBody(t *testing.T) {
+	virtual.Run(t, testGatewayChecksCallerOfLargeBody)
+}
+
+func testGatewayChecksCallerOfLargeBody(t *testing.T) {
 	f := newRightsCluster(t)
 	p := f.members[0]
 	for token, want := range map[string]string{"": nobody, kv.NewSecretToken(): badToken} {
@@ -109,7 +115,7 @@ func TestGatewayChecksCallerOfLargeBody(t *testing.T) {
 	}
 	// Without a length, only the size shows whether the request is decoded. This body is not valid JSON.
 	for size, rejected := range map[int]bool{100: false, 100 << 10: true} {
-		resp, err := http.Post(p.base+"/v3/kv/put", "application/json", io.MultiReader(strings.NewReader(strings.Repeat("x", size))))
+		resp, err := p.web.Post(p.base+"/v3/kv/put", "application/json", io.MultiReader(strings.NewReader(strings.Repeat("x", size))))
 		must(t, err)
 		text, err := io.ReadAll(resp.Body)
 		must(t, errors.Join(err, resp.Body.Close()))
@@ -117,5 +123,4 @@ func TestGatewayChecksCallerOfLargeBody(t *testing.T) {
 			t.Errorf("%d bytes in chunks: %s; want a rejection of the caller: %v", size, text, rejected)
 		}
 	}
-	http.DefaultClient.CloseIdleConnections()
 }

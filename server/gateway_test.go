@@ -32,6 +32,7 @@ func post(t *testing.T, base, path, body string) (code int, text string) {
 }
 
 func TestGateway(t *testing.T) {
+	t.Parallel()
 	cluster := new(testCluster)
 	cluster.leader.Store(1)
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), cluster, server.Config{Limits: kv.Limits{RequestBytes: 1000}})
@@ -71,6 +72,7 @@ func TestGateway(t *testing.T) {
 // TestGatewayStream uses a watch over a unix socket, with requests and
 // responses at the same time, until the server stops.
 func TestGatewayStream(t *testing.T) {
+	t.Parallel()
 	model, cluster := kvtest.NewModel(kv.Limits{}), new(testCluster)
 	cluster.leader.Store(1)
 	path := filepath.Join(t.TempDir(), "s")
@@ -127,6 +129,7 @@ func TestGatewayStream(t *testing.T) {
 
 // TestWebsocket uses a watch over a websocket until the server stops.
 func TestWebsocket(t *testing.T) {
+	t.Parallel()
 	model, cluster := kvtest.NewModel(kv.Limits{}), new(testCluster)
 	cluster.leader.Store(1)
 	addrs, stop := start(t, model, cluster, server.Config{Drain: patience, HTTP: server.HTTPConfig{Origins: []string{"http://good"}}})
@@ -180,6 +183,7 @@ func TestWebsocket(t *testing.T) {
 // TestReflection checks that reflection finds the services whose descriptors
 // are not in the global registry.
 func TestReflection(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), new(testCluster), server.Config{})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -204,6 +208,7 @@ func TestReflection(t *testing.T) {
 // TestGatewayEndlessMessage sends a message without an end over a websocket.
 // The server must stop reading it.
 func TestGatewayEndlessMessage(t *testing.T) {
+	t.Parallel()
 	cluster := new(testCluster)
 	cluster.leader.Store(1)
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), cluster, server.Config{Limits: kv.Limits{RequestBytes: 1000}})

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/poll"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // conditionCluster is a member with two conditions that a test can set.
@@ -46,6 +47,7 @@ const etcdChecksOK = "[+]data_corruption ok\n[+]serializable_read ok\n[+]lineari
 
 // TestReadyzConditions checks the health pages while the conditions of a member change.
 func TestReadyzConditions(t *testing.T) {
+	t.Parallel()
 	p := newConditionCluster()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), p, server.Config{})
 	base := "http://" + addrs[0].String()
@@ -83,6 +85,7 @@ func (a *alarmCluster) Alarms() []kv.Alarm { return []kv.Alarm{a.alarm} }
 // TestReadyzAlarms checks the health pages while an alarm is active. Only the
 // member with the data mismatch alarm is not ready.
 func TestReadyzAlarms(t *testing.T) {
+	t.Parallel()
 	const rest = "[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\n[+]running ok\n"
 	for _, c := range []struct {
 		alarm  kv.Alarm
@@ -111,6 +114,7 @@ func TestReadyzAlarms(t *testing.T) {
 
 // The member rejects reads during these alarms, also after a restart. A supervisor must not restart it for that.
 func TestLivezWithDifferentData(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []kv.AlarmType{kv.AlarmCorrupt, kv.AlarmDataMismatch} {
 		n := concordtest.Start(t, 1).Node(0)
 		addrs, _ := start(t, n, n, server.Config{})
@@ -133,7 +137,9 @@ func TestLivezWithDifferentData(t *testing.T) {
 
 // TestGRPCHealthFollowsReadyz checks that gRPC's health service reports the
 // status of /readyz, for single requests and watches, until the server stops.
-func TestGRPCHealthFollowsReadyz(t *testing.T) {
+func TestGRPCHealthFollowsReadyz(t *testing.T) { virtual.Run(t, testGRPCHealthFollowsReadyz) }
+
+func testGRPCHealthFollowsReadyz(t *testing.T) {
 	p := newConditionCluster()
 	addrs, stop := start(t, kvtest.NewModel(kv.Limits{}), p, server.Config{})
 	h := healthpb.NewHealthClient(dial(t, addrs[0].String(), insecure.NewCredentials()))

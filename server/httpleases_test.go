@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // grant creates leases with the IDs from 1 to n.
@@ -24,6 +25,7 @@ func (b *browser) grant(n int, header string) {
 }
 
 func TestLeaseRoutes(t *testing.T) {
+	t.Parallel()
 	_, m := startHTTP(t, 1)
 	b := m[0]
 	b.grant(1, "")
@@ -49,7 +51,10 @@ func TestLeaseRoutes(t *testing.T) {
 }
 
 func TestLockWithLeaseOnSeveralMembers(t *testing.T) {
-	t.Parallel()
+	virtual.Run(t, testLockWithLeaseOnSeveralMembers)
+}
+
+func testLockWithLeaseOnSeveralMembers(t *testing.T) {
 	c, m := startHTTP(t, 3)
 	m[0].grant(4, "")
 	first := resultOf[wire.Lock](m[0], "POST /v1/locks/l%20ü?lease=1", "")
@@ -91,7 +96,10 @@ func TestLockWithLeaseOnSeveralMembers(t *testing.T) {
 
 func TestLockWaitSurvivesOutage(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	virtual.Run(t, testLockWaitSurvivesOutage)
+}
+
+func testLockWaitSurvivesOutage(t *testing.T) {
 	c, m := startHTTP(t, 3)
 	held := resultOf[wire.Lock](m[1], "POST /v1/locks/l?ttl=1h", "")
 	var waiter sync.WaitGroup
@@ -111,6 +119,7 @@ func TestLockWaitSurvivesOutage(t *testing.T) {
 }
 
 func TestConcurrentAttemptsHaveOneHolder(t *testing.T) {
+	t.Parallel()
 	c, m := startHTTP(t, 1)
 	m[0].grant(16, "")
 	var attempts sync.WaitGroup
@@ -131,6 +140,7 @@ func TestConcurrentAttemptsHaveOneHolder(t *testing.T) {
 }
 
 func TestElectionOverHTTP(t *testing.T) {
+	t.Parallel()
 	c, m := startHTTP(t, 1)
 	b := m[0]
 	b.grant(1, "")
@@ -152,6 +162,7 @@ func TestElectionOverHTTP(t *testing.T) {
 }
 
 func TestRegistrationWithLease(t *testing.T) {
+	t.Parallel()
 	c, m := startHTTP(t, 1)
 	b := m[0]
 	b.grant(2, "")

@@ -11,10 +11,12 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-func TestJobOnSeveralMembers(t *testing.T) {
-	t.Parallel()
+func TestJobOnSeveralMembers(t *testing.T) { virtual.Run(t, testJobOnSeveralMembers) }
+
+func testJobOnSeveralMembers(t *testing.T) {
 	_, m := startHTTP(t, 3)
 	b, seq := m[0], 0
 	b.grant(5, "")
@@ -67,6 +69,7 @@ func TestJobOnSeveralMembers(t *testing.T) {
 }
 
 func TestCrashedWorkerAndPagesOfJobs(t *testing.T) {
+	t.Parallel()
 	c, m := startHTTP(t, 1)
 	b := m[0]
 	b.grant(3, "")
@@ -101,6 +104,7 @@ func TestCrashedWorkerAndPagesOfJobs(t *testing.T) {
 
 // Each lease sends three copies of its request, and must receive one job.
 func TestConcurrentClaims(t *testing.T) {
+	t.Parallel()
 	c, m := startHTTP(t, 1)
 	const workers = 8
 	m[0].grant(workers, "")
@@ -126,6 +130,7 @@ func TestConcurrentClaims(t *testing.T) {
 }
 
 func TestQueuePermissions(t *testing.T) {
+	t.Parallel()
 	node, b, _ := startWithUsers(t)
 	token := kv.NewSecretToken()
 	id, _ := kv.ParseSecretToken(token)
@@ -156,6 +161,7 @@ func TestQueuePermissions(t *testing.T) {
 
 // A worker stops while its claim is still on the way.
 func TestInterruptionOvertakesClaim(t *testing.T) {
+	t.Parallel()
 	_, m := startHTTP(t, 1)
 	b := m[0]
 	b.grant(2, "")

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // events opens a stream. The result reads up to the next line that contains a text, and returns this line.
@@ -47,6 +48,7 @@ func (b *browser) events(target, token string) (await func(part string) string) 
 }
 
 func TestPositionNamesItsCluster(t *testing.T) {
+	t.Parallel()
 	c, m := startHTTP(t, 1)
 	b, own := m[0], c.Node(0).Status().Cluster
 	b.expect("PUT /v1/keys/a", "", "", 201, "")
@@ -63,7 +65,10 @@ func TestPositionNamesItsCluster(t *testing.T) {
 
 func TestStreamsOfIsolatedMember(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	virtual.Run(t, testStreamsOfIsolatedMember)
+}
+
+func testStreamsOfIsolatedMember(t *testing.T) {
 	c, m := startHTTP(t, 3)
 	var streams []func(string) string
 	for _, target := range []string{"/v1/watch?initial", "/v1/locks/l?watch", "/v1/services?watch", "/v1/services/web?watch"} {
@@ -83,11 +88,14 @@ func TestStreamsOfIsolatedMember(t *testing.T) {
 
 func TestWaitingKeepsLoginTokens(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	virtual.Run(t, testWaitingKeepsLoginTokens)
+}
+
+func testWaitingKeepsLoginTokens(t *testing.T) {
 	node, root, _ := startWithUsers(t)
 	root.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")
 	root.grant(4, withCookie)
-	const ttl = 8 * time.Second // on a busy machine, a renewal can be late by at most a third of it
+	const ttl = 8 * time.Second
 	addrs, _ := start(t, node, node, server.Config{Auth: server.AuthConfig{TTL: ttl}})
 	b := newBrowser(t, addrs[0].String())
 	login := func() string {

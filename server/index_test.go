@@ -13,6 +13,7 @@ import (
 
 // TestIndexPage checks that the client port describes itself to a browser.
 func TestIndexPage(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{})
 	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := web.Get("http://" + addrs[0].String() + "/")
@@ -27,6 +28,7 @@ func TestIndexPage(t *testing.T) {
 
 // TestOptions checks that a request without the header Origin passes the filter for other sites.
 func TestOptions(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{})
 	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodOptions, "http://"+addrs[0].String()+"/v1/keys/a", nil)

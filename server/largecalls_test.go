@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"encoding/binary"
-	"net"
 	"slices"
 	"testing"
 	"time"
@@ -12,12 +11,13 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // announceLargeMessage starts a call, and sends only the length of its first message. It returns the message of the
 // status. The call can end only if the server does not wait for the rest.
 func announceLargeMessage(t *testing.T, addr, method, token string) string {
-	c, err := net.Dial("tcp", addr)
+	c, err := virtual.Dial(t.Context(), addr)
 	must(t, err)
 	defer c.Close()
 	must(t, c.SetDeadline(time.Now().Add(callTimeout)))
@@ -50,7 +50,9 @@ func announceLargeMessage(t *testing.T, addr, method, token string) string {
 }
 
 // No gRPC method receives a large message from a caller without valid credentials.
-func TestLargeMessageNeedsLogin(t *testing.T) {
+func TestLargeMessageNeedsLogin(t *testing.T) { virtual.Run(t, testLargeMessageNeedsLogin) }
+
+func testLargeMessageNeedsLogin(t *testing.T) {
 	f := newRightsCluster(t)
 	p := f.members[0]
 	for _, method := range p.methods() {

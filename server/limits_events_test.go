@@ -20,6 +20,7 @@ import (
 // TestLimitEvents checks that observers of a member receive the limit events of
 // its server, and that the metrics count each once.
 func TestLimitEvents(t *testing.T) {
+	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -102,6 +102,7 @@ func TestIncompleteMemoryMatchesHeap(t *testing.T) {
 // TestIncompleteLimit opens many connections that send most of a message.
 // The server must close them, but serve clients that send complete messages.
 func TestIncompleteLimit(t *testing.T) {
+	t.Parallel()
 	const limit = 4 << 20
 	s, connect := startLimited(t, limit)
 	conn, err := grpc.NewClient(s.Addrs()[0].String(), grpc.WithTransportCredentials(insecure.NewCredentials()))

@@ -45,6 +45,7 @@ func serveRenewals(t *testing.T) (*Server, *renewalStore) {
 func queuedMemory(s *Server) int64 { return s.limits.Usage().ConnectionBytes }
 
 func TestQueuesOfStreams(t *testing.T) {
+	t.Parallel()
 	s, store := serveRenewals(t)
 	conn, err := grpc.NewClient(s.Addrs()[0].String(), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
 	must(t, err)
@@ -80,6 +81,7 @@ func TestQueuesOfStreams(t *testing.T) {
 
 // The gateway must not read far more requests than the handler has received.
 func TestQueuesOfTheGateway(t *testing.T) {
+	t.Parallel()
 	s, store := serveRenewals(t)
 	c, err := net.Dial("tcp", s.Addrs()[0].String())
 	must(t, err)
@@ -97,6 +99,7 @@ func TestQueuesOfTheGateway(t *testing.T) {
 }
 
 func TestLongHeadersCount(t *testing.T) {
+	t.Parallel()
 	s, _ := serveRenewals(t)
 	c, err := net.Dial("tcp", s.Addrs()[0].String())
 	must(t, err)

@@ -72,6 +72,7 @@ func startBlocking(t *testing.T, stall time.Duration) (s *Server, store blocking
 // TestLargeRequestsWait checks that large requests wait for memory before the server receives them, and that small
 // requests on the same connection do not wait.
 func TestLargeRequestsWait(t *testing.T) {
+	t.Parallel()
 	s, store, put := startBlocking(t, time.Minute)
 	results := make(chan error, 5)
 	for range 4 {
@@ -106,6 +107,7 @@ func TestLargeRequestsWait(t *testing.T) {
 // TestCanceledLargeRequest checks that a request that is canceled while it waits for memory, or while the server
 // executes it, releases its memory.
 func TestCanceledLargeRequest(t *testing.T) {
+	t.Parallel()
 	s, store, put := startBlocking(t, time.Minute)
 	ctx, cancel := context.WithCancel(t.Context())
 	results := make(chan error, 2)
@@ -129,6 +131,7 @@ func TestCanceledLargeRequest(t *testing.T) {
 // TestStalledLargeRequest checks that a client that starts a large request and sends no more data does not prevent the
 // large requests of other clients, also if the member has no memory limit.
 func TestStalledLargeRequest(t *testing.T) {
+	t.Parallel()
 	s, _, put := startBlocking(t, time.Millisecond)
 	conn, err := net.Dial("tcp", s.Addrs()[0].String())
 	must(t, err)
@@ -144,6 +147,7 @@ func TestStalledLargeRequest(t *testing.T) {
 
 // A large request for which memory is reserved must not also count as an incomplete message.
 func TestLargeBodyCountsOnce(t *testing.T) {
+	t.Parallel()
 	s, _ := startLimited(t, 1<<20)
 	for _, c := range []struct{ method, path, body string }{
 		{http.MethodPut, "/v1/keys/a", strings.Repeat("A", 1<<20)},

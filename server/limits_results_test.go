@@ -51,6 +51,7 @@ func (s reservingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error)
 // TestSmallResponseReleasesMemory checks that the reserved memory is released after a response was
 // sent, also if the response is much smaller than the reserved memory.
 func TestSmallResponseReleasesMemory(t *testing.T) {
+	t.Parallel()
 	s, conn := serveWithResults(t, reservingStore{kvtest.NewModel(kv.Limits{})}, leaderCluster{}, 1<<30)
 	client := pb.NewKVClient(conn)
 	read := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b"), SortTarget: pb.RangeRequest_MOD}
@@ -106,6 +107,7 @@ func serveWithResults(t *testing.T, store kv.Store, cluster kv.Cluster, size int
 // TestEventsWaitForMemory checks that each kind of watch waits for the memory of a large event, and releases this
 // memory while the watch remains open.
 func TestEventsWaitForMemory(t *testing.T) {
+	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
 	must(t, err)
 	t.Cleanup(func() { must(t, node.Close()) })
@@ -157,6 +159,7 @@ func TestEventsWaitForMemory(t *testing.T) {
 // TestListsReserveMemory checks that the routes which decode many keys count the decoded keys, and only those.
 func TestListsReserveMemory(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	store := kvtest.NewModel(kv.Limits{})
 	s, _ := serveWithResults(t, store, leaderCluster{}, 1<<20)
 	lease, err := store.Grant(t.Context(), kv.Grant{TTL: time.Hour})

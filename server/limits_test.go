@@ -22,11 +22,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // TestRateLimit checks that gRPC, the JSON gateway and pages share one burst
 // per caller. Health checks have no rate limit.
 func TestRateLimit(t *testing.T) {
+	t.Parallel()
 	const burst = 7
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{Clients: server.ClientLimits{Rate: 1e-6, Burst: burst}})
 	conn := dial(t, addrs[0].String(), insecure.NewCredentials())
@@ -73,7 +75,6 @@ func TestRateLimit(t *testing.T) {
 	if _, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{}); err != nil {
 		t.Errorf("health above the burst: %v", err)
 	}
-	http.DefaultClient.CloseIdleConnections()
 }
 
 func led() *testCluster {
@@ -84,6 +85,7 @@ func led() *testCluster {
 
 // TestStreamAndWatchLimits checks the maximum number of streams and watches of a caller.
 func TestStreamAndWatchLimits(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{Clients: server.ClientLimits{Streams: 2, Watches: 3}})
 	client := pb.NewWatchClient(dial(t, addrs[0].String(), insecure.NewCredentials()))
 	ctx, end := context.WithCancel(t.Context())
@@ -135,6 +137,7 @@ func TestStreamAndWatchLimits(t *testing.T) {
 
 // TestConnectionLimitPerAddress checks that only additional connections are closed.
 func TestConnectionLimitPerAddress(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{Connections: 9, Clients: server.ClientLimits{Connections: 2}})
 	connect := func() net.Conn {
 		c, err := net.Dial("tcp", addrs[0].String())
@@ -173,7 +176,9 @@ func TestConnectionLimitPerAddress(t *testing.T) {
 
 // TestSlowWatcher checks that the server ends the stream of a client that does not read, with an
 // error after which clients reconnect. Another stream on the same connection must continue.
-func TestSlowWatcher(t *testing.T) {
+func TestSlowWatcher(t *testing.T) { virtual.Run(t, testSlowWatcher) }
+
+func testSlowWatcher(t *testing.T) {
 	model := kvtest.NewModel(kv.Limits{})
 	logged := make(chanWriter, 1)
 	addrs, _ := start(t, model, led(), server.Config{

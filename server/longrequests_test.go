@@ -54,6 +54,7 @@ func (l *longRequests) must(_ any, err error) {
 
 // A user with a certificate who waits for a lock must receive it, although another role was added meanwhile.
 func TestLockWaitSurvivesRoleChange(t *testing.T) {
+	t.Parallel()
 	l, ctx := newLongRequests(t), t.Context()
 	held, err := coord.Acquire(ctx, l.node, "l")
 	l.must(nil, err)
@@ -82,6 +83,7 @@ func TestLockWaitSurvivesRoleChange(t *testing.T) {
 
 // The event stream of a service must continue after an unrelated change of roles, and end when its user loses the permission.
 func TestServiceEventsSurviveRoleChange(t *testing.T) {
+	t.Parallel()
 	l, ctx := newLongRequests(t), t.Context()
 	resp, err := l.web.Get(l.base + "/v1/services/web?watch")
 	l.must(nil, err)

@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // metricsWatcher scrapes servers and records which metrics were ever different from 0.
@@ -61,11 +62,14 @@ func (l *metricsWatcher) scrapeAll() {
 func (l *metricsWatcher) waitFor(names ...string) {
 	l.Helper()
 	for _, name := range names {
+		var pause time.Duration // It grows, because some metrics change only briefly and others only after seconds.
 		for end := time.Now().Add(30 * time.Second); !l.nonZero[name]; l.scrapeAll() {
 			if time.Now().After(end) {
 				l.Errorf("%s was 0 all the time", name)
 				break
 			}
+			time.Sleep(pause)
+			pause = min(pause+time.Millisecond, 50*time.Millisecond)
 		}
 	}
 }
@@ -85,8 +89,13 @@ func must[T any](v T, err error) func(testing.TB) T {
 func TestEveryMetricChanges(t *testing.T) {
 	need.Long(t)
 	l := &metricsWatcher{T: t, nonZero: map[string]bool{}}
+	virtual.Run(t, func(t *testing.T) {
+		inBubble := &metricsWatcher{T: t, nonZero: l.nonZero}
+		replication(inBubble)
+		inBubble.scrapeAll()
+	})
 	// One after the other, because each server has its own metrics.
-	for _, step := range []func(*metricsWatcher){replication, requests, teams, users, expiringTokens, disks, memory, searching, certificates, invalidMessages, brokenDirectories, findings} {
+	for _, step := range []func(*metricsWatcher){requests, teams, users, expiringTokens, disks, memory, searching, certificates, invalidMessages, brokenDirectories, findings} {
 		step(l)
 		l.scrapeAll()
 		l.bases = nil
@@ -171,7 +180,7 @@ func requests(l *metricsWatcher) {
 	must(n.SetAlarm(ctx, kv.Alarm{Member: n.Status().Member, Type: kv.AlarmNoSpace}, true))(l.T)
 	l.waitFor(`concord_alarm{alarm="NOSPACE"}`, "etcd_debugging_server_alarms", "concord_backup_errors_total", "concord_backup_seconds", "concord_limit_hits_total")
 	must(n.SetAlarm(ctx, kv.Alarm{Member: n.Status().Member, Type: kv.AlarmNoSpace}, false))(l.T)
-	for ops := 100_000; !l.nonZero["etcd_server_slow_apply_total"] && ops <= 1<<22; ops *= 2 {
+	for ops := 4096; !l.nonZero["etcd_server_slow_apply_total"] && ops <= 1<<22; ops *= 2 {
 		t := kv.Txn{}
 		for i := range ops {
 			t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "many%d", i)})

@@ -54,6 +54,7 @@ func scrape(t *testing.T, base string) map[string]float64 {
 }
 
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	writes := kv.DurationHistogram{Sum: 20 * time.Second}
 	writes.Counts[kv.DurationBucket(62500)], writes.Counts[kv.DurationBucket(time.Millisecond)], writes.Counts[kv.DurationBuckets-1] = 1, 2, 1
 	cluster := &statsCluster{figures: kv.Stats{

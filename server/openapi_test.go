@@ -54,6 +54,7 @@ func (d *description) routes(t *testing.T) map[string][]string {
 
 // TestOpenAPI compares the served routes and their parameters with api/openapi.yaml.
 func TestOpenAPI(t *testing.T) {
+	t.Parallel()
 	var d description
 	if err := yaml.Unmarshal(api.OpenAPI, &d); err != nil {
 		t.Fatal(err)

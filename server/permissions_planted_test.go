@@ -145,6 +145,7 @@ var mayReveal = map[string][]string{kv.AuthAdminRole: {plantedKey + " /v1/audit"
 
 // TestNoRouteRevealsPlantedTexts searches the responses of every route, as each restricted role.
 func TestNoRouteRevealsPlantedTexts(t *testing.T) {
+	t.Parallel()
 	f := newTenantMember(t)
 	f.schema = lockpb.New()
 	root := f.token("admin", kv.RootName)

@@ -35,6 +35,7 @@ func (r *recordedConn) Read(p []byte) (int, error) {
 // TestNoPingPerCall checks that the server sends only the responses. A PING or
 // WINDOW_UPDATE per call would cost two additional packets.
 func TestNoPingPerCall(t *testing.T) {
+	t.Parallel()
 	addrs, stop := start(t, &instantStore{}, fixedCluster{}, server.Config{})
 	var seen *recordedConn
 	conn, err := grpc.NewClient(addrs[0].String(), grpc.WithTransportCredentials(insecure.NewCredentials()),

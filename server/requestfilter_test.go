@@ -44,6 +44,7 @@ func do(t *testing.T, transport *http.Transport, req *http.Request) (*http.Respo
 }
 
 func TestHostsAndOrigins(t *testing.T) {
+	t.Parallel()
 	cluster := new(testCluster)
 	cluster.leader.Store(1)
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), cluster, server.Config{HTTP: server.HTTPConfig{
@@ -134,6 +135,7 @@ func originCases(host string) []originCase {
 // TestCrossSiteRequests checks the default protection: web pages of other sites
 // can neither write nor read, even with DNS rebinding.
 func TestCrossSiteRequests(t *testing.T) {
+	t.Parallel()
 	model := kvtest.NewModel(kv.Limits{})
 	cluster := new(testCluster)
 	cluster.leader.Store(1)
@@ -173,6 +175,7 @@ func TestCrossSiteRequests(t *testing.T) {
 // TestCrossSiteWebsockets checks the Origin header, because browsers open
 // websockets for all pages and send cookies.
 func TestCrossSiteWebsockets(t *testing.T) {
+	t.Parallel()
 	cluster := new(testCluster)
 	cluster.leader.Store(1)
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), cluster, server.Config{})
@@ -190,6 +193,7 @@ func TestCrossSiteWebsockets(t *testing.T) {
 
 // TestNoGateway checks that the paths of disabled pages return 404.
 func TestNoGateway(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), new(testCluster), server.Config{HTTP: server.HTTPConfig{NoGateway: true, NoMetrics: true}})
 	for _, path := range []string{"/v3/kv/range", "/metrics", "/debug/vars"} {
 		if resp, _ := do(t, new(http.Transport), newRequest(t, "GET", "http://"+addrs[0].String()+path, "")); resp.StatusCode != 404 {
@@ -214,6 +218,7 @@ func (authStore) TokenCaller(context.Context, kv.TokenID) (kv.Caller, error) {
 // client certificate and without a token. It does not accept certificates as a
 // login, so these requests would be anonymous.
 func TestCertificateAtGateway(t *testing.T) {
+	t.Parallel()
 	cert, pool := certstest.New(t, "test")
 	cluster := new(testCluster)
 	cluster.leader.Store(1)

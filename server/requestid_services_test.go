@@ -29,6 +29,7 @@ func (s *beforeDeletion) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error
 
 // The instance changes during the first request. Its copy must still not delete a later registration.
 func TestRepeatedDeregistration(t *testing.T) {
+	t.Parallel()
 	ctx, n := t.Context(), concordtest.Start(t, 1).Node(0)
 	register := func(port int) {
 		if _, err := service.Put(ctx, n, service.Instance{Service: "web", ID: "a", Address: "127.0.0.1", Port: port}, time.Hour); err != nil {

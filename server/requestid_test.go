@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // startHTTP starts a cluster, and returns an HTTP client for each member.
@@ -44,8 +45,9 @@ func resultOf[T any](b *browser, request, header string) (out T) {
 	return out
 }
 
-func TestRepeatedWritesOnOtherMembers(t *testing.T) {
-	t.Parallel()
+func TestRepeatedWritesOnOtherMembers(t *testing.T) { virtual.Run(t, testRepeatedWritesOnOtherMembers) }
+
+func testRepeatedWritesOnOtherMembers(t *testing.T) {
 	_, m := startHTTP(t, 3)
 	fence := "Concord-Fence: " + resultOf[wire.Lock](m[0], "POST /v1/locks/l?ttl=1h", "").Fence
 	for i, c := range []struct {
@@ -84,6 +86,7 @@ func TestRepeatedWritesOnOtherMembers(t *testing.T) {
 
 // A conflict with another patch must not become the stored result of a request.
 func TestConcurrentPatchesWithRequestIDs(t *testing.T) {
+	t.Parallel()
 	_, m := startHTTP(t, 1)
 	m[0].expect("PUT /v1/keys/k", "", "{}", 201, "")
 	var copies sync.WaitGroup
@@ -98,6 +101,7 @@ func TestConcurrentPatchesWithRequestIDs(t *testing.T) {
 }
 
 func TestWriteHeaders(t *testing.T) {
+	t.Parallel()
 	_, m := startHTTP(t, 1)
 	b := m[0]
 	for range 2 {
@@ -128,6 +132,7 @@ func TestWriteHeaders(t *testing.T) {
 }
 
 func TestStoredResultsBelongToTheirUser(t *testing.T) {
+	t.Parallel()
 	_, b, _ := startWithUsers(t)
 	for user, key := range map[string]string{"root": "secret", "alice": "app/a"} {
 		b.expect("POST /v1/login", withCookie, `{"user":"`+user+`","password":"pw-`+user+`"}`, 200, "")
@@ -148,6 +153,7 @@ func TestStoredResultsBelongToTheirUser(t *testing.T) {
 }
 
 func TestAccessTokensShareNoResults(t *testing.T) {
+	t.Parallel()
 	node, b, _ := startWithUsers(t)
 	for i, name := range []string{"", "", "same", "same"} {
 		token, key := kv.NewSecretToken(), fmt.Sprint("key", i)

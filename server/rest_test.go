@@ -15,6 +15,7 @@ import (
 
 // TestREST calls Concord's API of a node, and of a cluster with the minimal methods.
 func TestREST(t *testing.T) {
+	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir(), concord.Name("n1"))
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 // TestRESTCertificate checks that a client certificate identifies the user,
 // except in requests that a page of another site could send.
 func TestRESTCertificate(t *testing.T) {
+	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // ruleCase is a request that a route must reject, with the expected status and a part of the response.
@@ -72,6 +73,7 @@ func ruleCases(t *testing.T, route *httpapi.Route) []ruleCase {
 
 // TestRESTRules checks that no route ignores a header or a part of a JSON body that changes the meaning of a request.
 func TestRESTRules(t *testing.T) {
+	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +135,9 @@ func restText(f *rightsCluster, token, method, target, body string) string {
 }
 
 // A token for the keys of a lock can list the lock. A waiting client whose token is revoked leaves the queue.
-func TestRESTLockWithToken(t *testing.T) {
+func TestRESTLockWithToken(t *testing.T) { virtual.Run(t, testRESTLockWithToken) }
+
+func testRESTLockWithToken(t *testing.T) {
 	f := newRightsCluster(t)
 	holder, admin := prefixToken(f, "job/"), f.accessToken(kv.NewAccessToken{Roles: []string{kv.RootName}})
 	want := func(token, method, target, body, part string) string {
@@ -164,6 +168,10 @@ func TestRESTLockWithToken(t *testing.T) {
 }
 
 func TestRESTPrometheusKeepsUnhealthyInstances(t *testing.T) {
+	virtual.Run(t, testRESTPrometheusKeepsUnhealthyInstances)
+}
+
+func testRESTPrometheusKeepsUnhealthyInstances(t *testing.T) {
 	f := newRightsCluster(t)
 	admin := f.accessToken(kv.NewAccessToken{Roles: []string{kv.RootName}})
 	for _, body := range []string{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // isLocalCall reports whether the member decides a call by its own applied
@@ -68,6 +69,10 @@ func (f *rightsCluster) openWatch(p *memberServer, secret string) (ended func() 
 // revocation on one member. The first call must fail, and watches must end.
 func TestRevokedToken(t *testing.T) {
 	need.Long(t)
+	virtual.Run(t, testRevokedToken)
+}
+
+func testRevokedToken(t *testing.T) {
 	f := newRightsCluster(t)
 	for by := range rightsMembers {
 		var asked []row
@@ -142,7 +147,9 @@ func (f *rightsCluster) revokedLocally(by int) {
 }
 
 // TestExpiredToken checks that calls fail on every member, and watches end, when a token expires.
-func TestExpiredToken(t *testing.T) {
+func TestExpiredToken(t *testing.T) { virtual.Run(t, testExpiredToken) }
+
+func testExpiredToken(t *testing.T) {
 	f := newRightsCluster(t)
 	secret := f.accessToken(kv.NewAccessToken{Roles: []string{"inside"}, TTL: time.Minute})
 	var ends []func() string

@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // TestEventsOfInvalidToken checks that event streams end on every member when their access token is
 // revoked or expires.
-func TestEventsOfInvalidToken(t *testing.T) {
+func TestEventsOfInvalidToken(t *testing.T) { virtual.Run(t, testEventsOfInvalidToken) }
+
+func testEventsOfInvalidToken(t *testing.T) {
 	f := newRightsCluster(t)
 	open := func(secret string) (bodies []io.ReadCloser) {
 		for _, p := range f.members {

@@ -101,6 +101,7 @@ func checkRejections(t *testing.T, m *memberServer, route *httpapi.Route, target
 
 // TestRFC9110 checks every route and page. TestRESTRules checks conditions and the headers that describe a body.
 func TestRFC9110(t *testing.T) {
+	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
 	must(t, err)
 	defer node.Close()

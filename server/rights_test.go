@@ -36,6 +36,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // callTimeout is the timeout of one call.
@@ -83,10 +84,7 @@ type memberServer struct {
 
 func newMemberServer(t *testing.T, node *concord.Node) *memberServer {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := virtual.Listen(t)
 	s, err := New(node, node, Config{Listeners: []net.Listener{l}, HTTP: HTTPConfig{Profiles: true}})
 	if err != nil {
 		t.Fatal(err)
@@ -95,11 +93,13 @@ func newMemberServer(t *testing.T, node *concord.Node) *memberServer {
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
 	addr := l.Addr().String()
-	conn, err := grpc.NewClient("passthrough:"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("passthrough:"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(virtual.Dial))
 	if err != nil {
 		t.Fatal(err)
 	}
-	web := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8}}
+	transport := virtual.Transport()
+	transport.MaxIdleConnsPerHost = 8
+	web := &http.Client{Transport: transport}
 	return &memberServer{s, conn, web, "http://" + addr, func() error {
 		web.CloseIdleConnections()
 		err := conn.Close()
@@ -489,6 +489,10 @@ func (f *rightsCluster) checkCoverage() {
 // credential. It does so after the start, after a change of the leader, and after a restart.
 func TestRights(t *testing.T) {
 	need.Long(t)
+	virtual.Run(t, testRights)
+}
+
+func testRights(t *testing.T) {
 	f := newRightsCluster(t)
 	f.checkCoverage()
 	all := f.credentials()

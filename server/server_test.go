@@ -30,6 +30,7 @@ import (
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/certstest"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 func TestMain(m *testing.M) {
@@ -56,7 +57,7 @@ func (l *testCluster) Status() kv.Status {
 func start(t *testing.T, store kv.Store, cluster kv.Cluster, cfg server.Config) (addrs []net.Addr, stop func()) {
 	t.Helper()
 	if cfg.Addrs == nil {
-		cfg.Addrs = []string{"127.0.0.1:0"}
+		cfg.Listeners = append(cfg.Listeners, virtual.Listen(t))
 	}
 	s, err := server.New(store, cluster, cfg)
 	if err != nil {
@@ -82,6 +83,9 @@ func start(t *testing.T, store kv.Store, cluster kv.Cluster, cfg server.Config) 
 
 func fetch(t *testing.T, c *http.Client, url string) (code int, body string) {
 	t.Helper()
+	if c.Transport == nil {
+		c.Transport = virtual.Transport()
+	}
 	defer c.CloseIdleConnections()
 	resp, err := c.Get(url)
 	if err != nil {
@@ -97,6 +101,9 @@ func fetch(t *testing.T, c *http.Client, url string) (code int, body string) {
 
 func dial(t *testing.T, target string, creds credentials.TransportCredentials, options ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
+	if !strings.HasPrefix(target, "unix:") {
+		options = append(options, grpc.WithContextDialer(virtual.Dial))
+	}
 	conn, err := grpc.NewClient(target, append(options, grpc.WithTransportCredentials(creds))...)
 	if err != nil {
 		t.Fatal(err)
@@ -130,6 +137,7 @@ func checkGRPCAndHTTP(t *testing.T, conn *grpc.ClientConn, web *http.Client, bas
 }
 
 func TestOnePort(t *testing.T) {
+	t.Parallel()
 	store, cluster := kvtest.NewModel(kv.Limits{}), new(testCluster)
 	cluster.leader.Store(1)
 	t.Run("tcp", func(t *testing.T) {
@@ -165,6 +173,7 @@ func (s leaderlessStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult,
 }
 
 func TestHealth(t *testing.T) {
+	t.Parallel()
 	model, cluster := kvtest.NewModel(kv.Limits{}), new(testCluster)
 	cluster.leader.Store(1)
 	good, _ := start(t, model, cluster, server.Config{})
@@ -195,6 +204,7 @@ func TestHealth(t *testing.T) {
 // TestSilentClients checks that the server closes a connection that does not
 // send a request within the handshake timeout.
 func TestSilentClients(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), new(testCluster), server.Config{Handshake: 50 * time.Millisecond})
 	for _, text := range []string{"", "PR", "PRI * HTTP/2.0\r\n", "GET / HT"} {
 		c, err := net.Dial("tcp", addrs[0].String())
@@ -216,6 +226,7 @@ func TestSilentClients(t *testing.T) {
 }
 
 func TestConnectionLimit(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), new(testCluster), server.Config{Connections: 1})
 	first, err := net.Dial("tcp", addrs[0].String())
 	if err != nil {
@@ -240,6 +251,7 @@ func TestConnectionLimit(t *testing.T) {
 }
 
 func TestSizeLimits(t *testing.T) {
+	t.Parallel()
 	limits := kv.Limits{RequestBytes: 1000, Ops: 2}
 	addrs, _ := start(t, kvtest.NewModel(limits), new(testCluster), server.Config{Limits: limits})
 	c := pb.NewKVClient(dial(t, addrs[0].String(), insecure.NewCredentials()))
@@ -264,6 +276,7 @@ func TestSizeLimits(t *testing.T) {
 
 // TestStop checks that the server ends streams with etcd's error, and waits for running calls.
 func TestStop(t *testing.T) {
+	t.Parallel()
 	store := &slowStore{Store: kvtest.NewModel(kv.Limits{}), entered: make(chan struct{}), leave: make(chan struct{})}
 	addrs, stop := start(t, store, new(testCluster), server.Config{})
 	conn := dial(t, addrs[0].String(), insecure.NewCredentials())
@@ -313,6 +326,7 @@ func (s *slowStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 // TestStopImmediately stops servers before or while they start to serve.
 func TestStopImmediately(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	for range 50 {
 		_, stop := start(t, kvtest.NewModel(kv.Limits{}), new(testCluster), server.Config{})
 		stop()
@@ -321,6 +335,7 @@ func TestStopImmediately(t *testing.T) {
 
 // TestUnixSockets checks that the server replaces a stale socket, but no other file.
 func TestUnixSockets(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	left, err := net.Listen("unix", filepath.Join(dir, "left"))
 	if err != nil {
@@ -346,6 +361,7 @@ func TestUnixSockets(t *testing.T) {
 }
 
 func TestBadAddress(t *testing.T) {
+	t.Parallel()
 	_, err := server.New(kvtest.NewModel(kv.Limits{}), new(testCluster), server.Config{Addrs: []string{"127.0.0.1:0", "256.0.0.1:1"}})
 	if err == nil || !strings.Contains(err.Error(), "256.0.0.1:1") {
 		t.Errorf("%v", err)

@@ -22,6 +22,7 @@ func (f *servedStatsCluster) TellServed(source func() kv.ServerStats) { f.source
 
 // TestServedStats checks the statistics that a member receives from its server.
 func TestServedStats(t *testing.T) {
+	t.Parallel()
 	f := new(servedStatsCluster)
 	f.leader.Store(1)
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), f, server.Config{})

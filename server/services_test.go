@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // serviceRequest sends a request to the first member. header contains pairs of a name and a value.
@@ -35,7 +36,9 @@ func prefixToken(f *rightsCluster, prefixes ...string) string {
 	return f.accessToken(token)
 }
 
-func TestServicePermissions(t *testing.T) {
+func TestServicePermissions(t *testing.T) { virtual.Run(t, testServicePermissions) }
+
+func testServicePermissions(t *testing.T) {
 	f := newRightsCluster(t)
 	web, all := prefixToken(f, service.Prefix+"web/"), prefixToken(f, service.Prefix, service.CheckPrefix)
 	const plain, checked = `{"address":"10.0.0.5","port":80,"tags":["v2"],"meta":{"a-b":"\"c\n"}}`, `{"address":"::1","port":1,"check":{"url":"tcp","interval":"1h","down_after":9}}`
@@ -93,7 +96,9 @@ func TestServicePermissions(t *testing.T) {
 	}
 }
 
-func TestServiceEvents(t *testing.T) {
+func TestServiceEvents(t *testing.T) { virtual.Run(t, testServiceEvents) }
+
+func testServiceEvents(t *testing.T) {
 	f := newRightsCluster(t)
 	token, writer := prefixToken(f, service.Prefix+"web/"), prefixToken(f, service.Prefix)
 	if resp := serviceRequest(f, token, "GET /web?watch", "", "Origin", "https://other.example"); resp.StatusCode != http.StatusForbidden {

@@ -42,6 +42,7 @@ func (c lateConn) Close() error {
 }
 
 func TestRunClosesLateConnection(t *testing.T) {
+	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)

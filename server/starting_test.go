@@ -28,6 +28,7 @@ import (
 // TestStarting checks the responses before a member is open, and that the server then serves the same
 // listener, with and without TLS.
 func TestStarting(t *testing.T) {
+	t.Parallel()
 	for name, secure := range map[string]bool{"plain": false, "TLS": true} {
 		t.Run(name, func(t *testing.T) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -81,6 +82,7 @@ func TestStarting(t *testing.T) {
 // passes to the final server.
 func TestStartingStopAnswersEveryRequest(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	cert, pool := certstest.New(t, "test")
 	for round := range 20 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -141,6 +143,7 @@ func finishStarting(t *testing.T, cfg server.Config, requests ...func() error) {
 
 func TestStartingStopClosesSilentConnections(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 const strictSchema = `{
@@ -44,8 +45,9 @@ func randomWrite(r *rand.Rand) kv.Op {
 }
 
 // An independent validator must accept the prefix at each revision.
-func TestStrictPrefixStaysValid(t *testing.T) {
-	t.Parallel()
+func TestStrictPrefixStaysValid(t *testing.T) { virtual.Run(t, testStrictPrefixStaysValid) }
+
+func testStrictPrefixStaysValid(t *testing.T) {
 	check := func(err error) {
 		t.Helper()
 		if err != nil && !errors.Is(err, kv.ErrSchemaViolation) {

@@ -22,6 +22,7 @@ import (
 
 // TestListeners checks that each address serves its own protocols, with its own TLS configuration.
 func TestListeners(t *testing.T) {
+	t.Parallel()
 	cert, pool := certstest.New(t, "test")
 	secure, trusting := &tls.Config{Certificates: []tls.Certificate{cert}}, &tls.Config{RootCAs: pool}
 	socket, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))

@@ -16,6 +16,7 @@ import (
 // A client without a certificate receives the reason, also if it first sends its request. In TLS 1.3, the handshake of
 // the client ends before the server has checked the certificate.
 func TestClientReceivesTLSAlert(t *testing.T) {
+	t.Parallel()
 	cert, pool := certstest.New(t, "test")
 	logged := make(signalWriter, 1)
 	s := runServer(t, kvtest.NewModel(kv.Limits{}), leaderCluster{}, Config{

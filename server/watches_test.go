@@ -76,6 +76,7 @@ func TestIdleWatchesHaveNoGoroutine(t *testing.T) {
 // The server combines the responses of watches that share a stream and a key. Each watch must still
 // receive every revision in order, and no other response may overtake an event.
 func TestManyWatchesOfOneKey(t *testing.T) {
+	t.Parallel()
 	const watches, puts = 200, 150
 	node, err := concord.Open(t.Context(), t.TempDir())
 	must(t, err)

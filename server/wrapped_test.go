@@ -110,6 +110,7 @@ func newClient(t *testing.T, cfg client.Config) *client.Client {
 // TestWrappedMemberChecksRights serves members behind wrappers that hide their
 // optional methods. Clients without credentials must get no access.
 func TestWrappedMemberChecksRights(t *testing.T) {
+	t.Parallel()
 	node := openWithRoot(t)
 	for _, c := range []struct {
 		name    string
@@ -173,6 +174,7 @@ func anonymousCalls(t *testing.T, addr string) map[string]error {
 // TestWrappedMemberServesUsers checks that users can log in and use a wrapped
 // store, and that all their calls use the wrapper.
 func TestWrappedMemberServesUsers(t *testing.T) {
+	t.Parallel()
 	node := openWithRoot(t)
 	for name, store := range map[string]kv.Store{"store": prefixStore{node}, "embedded node": prefixNode{node}} {
 		t.Run(name, func(t *testing.T) {
@@ -211,6 +213,7 @@ func TestWrappedMemberServesUsers(t *testing.T) {
 // TestStoreWithoutUsers checks that a program's own store without users works
 // without authentication.
 func TestStoreWithoutUsers(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{})
 	c := newClient(t, client.Config{Endpoints: []string{addrs[0].String()}})
 	if _, err := kv.Put(t.Context(), c, "k", "v"); err != nil {
@@ -221,6 +224,7 @@ func TestStoreWithoutUsers(t *testing.T) {
 // TestNodeCapabilities checks that a node declares all capabilities, and that a type
 // that embeds it can replace them.
 func TestNodeCapabilities(t *testing.T) {
+	t.Parallel()
 	node := openWithRoot(t)
 	caps := reflect.ValueOf(kv.CapabilitiesOf(node, node))
 	for i := range caps.NumField() {
