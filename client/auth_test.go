@@ -24,6 +24,12 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
+// cheapHashes contains password hashes with the lowest cost, by password. Hashes with the default cost would slow down many tests.
+var cheapHashes = map[string]string{
+	"secret": "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$+RsCrdHrAKGEJIDLM0Esow",
+	"pass":   "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$be9u4bYuKX9c6hrwwf4UUw",
+}
+
 // withUsers serves a member with authentication, the user root, and the user alice, who
 // may read and write keys that begin with a.
 func withUsers(t *testing.T, auth server.AuthConfig) (*concord.Node, string) {
@@ -32,10 +38,14 @@ func withUsers(t *testing.T, auth server.AuthConfig) (*concord.Node, string) {
 	node := concordtest.Start(t, 1).Node(0)
 	addr, _ := serveCluster(t, node, node, server.Config{Auth: auth})
 	for _, change := range []func() (kv.Header, error){
-		func() (kv.Header, error) { return node.AddUser(ctx, kv.NewUser{Name: "root", Password: "secret"}) },
+		func() (kv.Header, error) {
+			return node.AddUser(ctx, kv.NewUser{Name: "root", Hash: cheapHashes["secret"]})
+		},
 		func() (kv.Header, error) { return node.AddRole(ctx, "root") },
 		func() (kv.Header, error) { return node.GrantRole(ctx, "root", "root") },
-		func() (kv.Header, error) { return node.AddUser(ctx, kv.NewUser{Name: "alice", Password: "pass"}) },
+		func() (kv.Header, error) {
+			return node.AddUser(ctx, kv.NewUser{Name: "alice", Hash: cheapHashes["pass"]})
+		},
 		func() (kv.Header, error) { return node.AddRole(ctx, "app") },
 		func() (kv.Header, error) { return node.GrantRole(ctx, "alice", "app") },
 		func() (kv.Header, error) {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
@@ -92,8 +93,8 @@ func TestFilter(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"concord", "etcd"} {
 		t.Run(kind, func(t *testing.T) {
-			m := kvtest.NewModel(kv.Limits{})
-			addr, _ := serve(t, m, server.Config{})
+			m := concordtest.Start(t, 1).Node(0) // kvtest.Model is slow with thousands of keys.
+			addr, _ := serveCluster(t, m, m, server.Config{})
 			if kind == "etcd" {
 				addr = serveAsEtcd(t, addr)
 			}

@@ -111,6 +111,13 @@ func TestConsoleWhileStarting(t *testing.T) {
 
 const withCookie = "Concord-Cookie: true"
 
+// cheapHashes contains password hashes with the lowest cost, by password. Hashes with the default cost would slow down many tests.
+var cheapHashes = map[string]string{
+	"pw-root":  "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$p9ImE4+hVcjqdRE+I26Q/w",
+	"pw-alice": "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$8ci8rSwf2rThIBM2yGyL6g",
+	"secret":   "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$+RsCrdHrAKGEJIDLM0Esow",
+}
+
 // startWithUsers starts a member that allows all origins. alice may read and write app/, and the returned token may read app/a.
 func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string) {
 	t.Helper()
@@ -125,7 +132,7 @@ func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string)
 	addrs, _ := start(t, node, node, server.Config{HTTP: server.HTTPConfig{Origins: []string{"*"}}})
 	b = newBrowser(t, addrs[0].String())
 	for user, role := range map[string]string{"root": "root", "alice": "app"} {
-		must(node.AddUser(ctx, kv.NewUser{Name: user, Password: "pw-" + user}))
+		must(node.AddUser(ctx, kv.NewUser{Name: user, Hash: cheapHashes["pw-"+user]}))
 		must(node.AddRole(ctx, role))
 		must(node.GrantRole(ctx, user, role))
 	}

@@ -38,7 +38,7 @@ func TestManyRenewalsOnOneStream(t *testing.T) {
 	}
 	must(node.Grant(ctx, kv.Grant{ID: protected, TTL: time.Hour}))(t)
 	must(node.Put(ctx, "protected", "", kv.WithLease(protected)))(t)
-	must(node.AddUser(ctx, kv.NewUser{Name: "guest", Password: "secret"}))(t)
+	must(node.AddUser(ctx, kv.NewUser{Name: "guest", Hash: cheapHashes["secret"]}))(t)
 
 	wrapper := &renewalCounter{Node: node}
 	for _, store := range []kv.Store{node, wrapper} {

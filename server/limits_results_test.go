@@ -160,16 +160,18 @@ func TestEventsWaitForMemory(t *testing.T) {
 func TestListsReserveMemory(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	store := kvtest.NewModel(kv.Limits{})
+	store := kvtest.NewModel(kv.Limits{Ops: 3600})
 	s, _ := serveWithResults(t, store, leaderCluster{}, 1<<20)
 	lease, err := store.Grant(t.Context(), kv.Grant{TTL: time.Hour})
 	must(t, err)
+	var puts []kv.Op
 	for i := range 1200 {
 		for _, key := range []string{"locks/%d/" + lease.ID.String(), "other/%d", kv.ReservedPrefix + "services/web/%d"} {
-			_, err := store.Txn(t.Context(), kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: fmt.Appendf(nil, key, i), Lease: lease.ID}}})
-			must(t, err)
+			puts = append(puts, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, key, i), Lease: lease.ID})
 		}
 	}
+	_, err = store.Txn(t.Context(), kv.Txn{Success: puts})
+	must(t, err)
 	for path, fits := range map[string]bool{
 		"/v1/locks?prefix=locks/": false, "/v1/locks/locks": false, "/v1/services": false, "/v1/services/web": false,
 		"/v1/locks?prefix=other/": true, "/v1/locks?prefix=locks/11": true,

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // statsCluster is a cluster with statistics.
@@ -29,7 +30,9 @@ func (m *statsCluster) Figures() kv.Stats { return m.figures }
 // scrape returns the samples of /metrics.
 func scrape(t *testing.T, base string) map[string]float64 {
 	t.Helper()
-	code, text := fetch(t, new(http.Client), base+"/metrics")
+	transport := virtual.Transport()
+	transport.DisableCompression = true // Compression would slow down tests that scrape in a loop.
+	code, text := fetch(t, &http.Client{Transport: transport}, base+"/metrics")
 	if code != http.StatusOK {
 		t.Fatalf("%d %s", code, text)
 	}

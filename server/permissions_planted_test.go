@@ -16,6 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // The planted texts. No request of a restricted caller contains one of them.
@@ -144,8 +145,9 @@ func (f *tenantMember) responseTo(v httpRequest) string {
 var mayReveal = map[string][]string{kv.AuthAdminRole: {plantedKey + " /v1/audit", plantedService + " /v1/audit"}}
 
 // TestNoRouteRevealsPlantedTexts searches the responses of every route, as each restricted role.
-func TestNoRouteRevealsPlantedTexts(t *testing.T) {
-	t.Parallel()
+func TestNoRouteRevealsPlantedTexts(t *testing.T) { virtual.Run(t, testNoRouteRevealsPlantedTexts) }
+
+func testNoRouteRevealsPlantedTexts(t *testing.T) {
 	f := newTenantMember(t)
 	f.schema = lockpb.New()
 	root := f.token("admin", kv.RootName)

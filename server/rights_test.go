@@ -99,6 +99,7 @@ func newMemberServer(t *testing.T, node *concord.Node) *memberServer {
 	}
 	transport := virtual.Transport()
 	transport.MaxIdleConnsPerHost = 8
+	transport.DisableCompression = true // Compression would slow down the tests that request every page.
 	web := &http.Client{Transport: transport}
 	return &memberServer{s, conn, web, "http://" + addr, func() error {
 		web.CloseIdleConnections()
@@ -151,6 +152,9 @@ func (f *rightsCluster) must(_ any, err error) {
 	}
 }
 
+// sesameHash is a hash of the password "sesame" with the lowest cost. The default cost would slow down many tests.
+const sesameHash = "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$J1HoB7wFpXnp9PYlLewzsQ"
+
 // setUp creates the data that the rows use, and enables authentication.
 func (f *rightsCluster) setUp() {
 	f.t.Helper()
@@ -174,9 +178,9 @@ func (f *rightsCluster) setUp() {
 	f.must(n.GrantRole(ctx, kv.RootName, kv.RootName))
 	f.must(n.AddRole(ctx, "inside"))
 	f.must(n.GrantPermission(ctx, "inside", inside(kv.ReadWriteAccess)))
-	f.must(n.AddUser(ctx, kv.NewUser{Name: "insider", Password: "sesame"}))
+	f.must(n.AddUser(ctx, kv.NewUser{Name: "insider", Hash: sesameHash}))
 	f.must(n.GrantRole(ctx, "insider", "inside"))
-	f.must(n.AddUser(ctx, kv.NewUser{Name: "gone", Password: "sesame"}))
+	f.must(n.AddUser(ctx, kv.NewUser{Name: "gone", Hash: sesameHash}))
 	f.must(n.EnableAuth(ctx))
 	for i := range rightsMembers {
 		f.must(f.cluster.Node(i).AuthStatus(ctx)) // waits until the member has applied it

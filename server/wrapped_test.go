@@ -83,7 +83,7 @@ func openWithRoot(t *testing.T) *concord.Node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = node.Close() })
-	_, addUser := node.AddUser(t.Context(), kv.NewUser{Name: kv.RootName, Password: "secret"})
+	_, addUser := node.AddUser(t.Context(), kv.NewUser{Name: kv.RootName, Hash: cheapHashes["secret"]})
 	_, addRole := node.AddRole(t.Context(), kv.RootName)
 	_, grant := node.GrantRole(t.Context(), kv.RootName, kv.RootName)
 	_, enable := node.EnableAuth(t.Context())
