@@ -17,6 +17,7 @@ import (
 
 // The watches of one stream need more memory than the member has for events. A progress response waits for a watch that
 // catches up, and new events of the other watches wait for this response.
+// The test is not parallel, because the memory limit applies to the whole process.
 func TestProgressRequestDoesNotBlockWatchesThatNeedMemory(t *testing.T) {
 	need.Long(t)
 	const hotWatches, oldValues, size = 200, 30, 1 << 20

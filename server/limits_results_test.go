@@ -187,6 +187,7 @@ func TestListsReserveMemory(t *testing.T) {
 	}
 }
 
+// This test is not parallel, because it examines all goroutines of the process.
 func TestIdleWorkersHoldNoMemory(t *testing.T) {
 	const workers = 3
 	ctx := t.Context()

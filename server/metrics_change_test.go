@@ -62,7 +62,7 @@ func (l *metricsWatcher) scrapeAll() {
 func (l *metricsWatcher) waitFor(names ...string) {
 	l.Helper()
 	for _, name := range names {
-		var pause time.Duration // It grows, because some metrics change only briefly and others only after seconds.
+		var pause time.Duration // The pause grows, because some metrics change only briefly and others only after seconds.
 		for end := time.Now().Add(30 * time.Second); !l.nonZero[name]; l.scrapeAll() {
 			if time.Now().After(end) {
 				l.Errorf("%s was 0 all the time", name)
@@ -86,6 +86,7 @@ func must[T any](v T, err error) func(testing.TB) T {
 }
 
 // TestEveryMetricChanges creates the load or the fault that each metric measures.
+// It is not parallel, because a memory limit applies to the whole process.
 func TestEveryMetricChanges(t *testing.T) {
 	need.Long(t)
 	l := &metricsWatcher{T: t, nonZero: map[string]bool{}}
