@@ -10,10 +10,12 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // browser is a client with cookies that follows no redirects.
@@ -25,8 +27,10 @@ type browser struct {
 
 func newBrowser(t *testing.T, addr string) *browser {
 	jar, _ := cookiejar.New(nil) // never fails
+	transport := virtual.Transport()
+	transport.DisableKeepAlives = true
 	return &browser{t, "http://" + addr, &http.Client{
-		Jar: jar, Transport: &http.Transport{DisableKeepAlives: true},
+		Jar: jar, Transport: transport,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 }
@@ -58,6 +62,7 @@ func (b *browser) expect(request, header, body string, status int, want string) 
 }
 
 func TestConsoleFiles(t *testing.T) {
+	t.Parallel()
 	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{})
 	b := newBrowser(t, addrs[0].String())
 	b.expect("GET /ui/", "", "", 404, "")
@@ -84,6 +89,7 @@ func TestConsoleFiles(t *testing.T) {
 }
 
 func TestConsoleWhileStarting(t *testing.T) {
+	t.Parallel()
 	for _, enabled := range []bool{false, true} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -105,15 +111,18 @@ func TestConsoleWhileStarting(t *testing.T) {
 
 const withCookie = "Concord-Cookie: true"
 
+// cheapHashes contains password hashes with the lowest cost, by password. Hashes with the default cost would slow down many tests.
+var cheapHashes = map[string]string{
+	"pw-root":  "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$p9ImE4+hVcjqdRE+I26Q/w",
+	"pw-alice": "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$8ci8rSwf2rThIBM2yGyL6g",
+	"secret":   "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$+RsCrdHrAKGEJIDLM0Esow",
+}
+
 // startWithUsers starts a member that allows all origins. alice may read and write app/, and the returned token may read app/a.
 func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string) {
 	t.Helper()
 	ctx := t.Context()
-	node, err := concord.Open(ctx, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = node.Close() })
+	node = concordtest.Start(t, 1).Node(0)
 	must := func(_ kv.Header, err error) {
 		t.Helper()
 		if err != nil {
@@ -123,7 +132,7 @@ func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string)
 	addrs, _ := start(t, node, node, server.Config{HTTP: server.HTTPConfig{Origins: []string{"*"}}})
 	b = newBrowser(t, addrs[0].String())
 	for user, role := range map[string]string{"root": "root", "alice": "app"} {
-		must(node.AddUser(ctx, kv.NewUser{Name: user, Password: "pw-" + user}))
+		must(node.AddUser(ctx, kv.NewUser{Name: user, Hash: cheapHashes["pw-"+user]}))
 		must(node.AddRole(ctx, role))
 		must(node.GrantRole(ctx, user, role))
 	}
@@ -138,6 +147,7 @@ func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string)
 }
 
 func TestLoginPage(t *testing.T) {
+	t.Parallel()
 	node, _, _ := startWithUsers(t)
 	for enabled, want := range map[bool]string{true: `{"cluster":"prod","passwords":true}`, false: `{"cluster":"","passwords":false}`} {
 		addrs, _ := start(t, node, node, server.Config{HTTP: server.HTTPConfig{Console: enabled, ConsoleName: "prod"}})
@@ -146,6 +156,7 @@ func TestLoginPage(t *testing.T) {
 }
 
 func TestListWithoutInternalKeys(t *testing.T) {
+	t.Parallel()
 	_, b, _ := startWithUsers(t)
 	b.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")
 	for _, key := range []string{"_concord/a", "_concord/b", "a/jobs/0000000000000001-x-0", "a/jobs/mine", "b"} {
@@ -160,6 +171,7 @@ func TestListWithoutInternalKeys(t *testing.T) {
 }
 
 func TestLoginCookie(t *testing.T) {
+	t.Parallel()
 	node, b, token := startWithUsers(t)
 	const alice = `{"user":"alice","password":"pw-alice"}`
 	b.expect("POST /v1/login", "", alice, 400, "Concord-Cookie")
@@ -202,6 +214,7 @@ func TestLoginCookie(t *testing.T) {
 }
 
 func TestDeleteOnlyListedKeysOfOneCluster(t *testing.T) {
+	t.Parallel()
 	node, b, token := startWithUsers(t)
 	b.expect("GET /v1/keys/app/a", "Concord-Cluster: 1\nAuthorization: "+token, "", 409, "another cluster")
 	b.expect("POST /v1/login", withCookie, `{"user":"alice","password":"pw-alice"}`, 200, "")
@@ -218,6 +231,7 @@ func TestDeleteOnlyListedKeysOfOneCluster(t *testing.T) {
 }
 
 func TestUsersLeasesAndAlarms(t *testing.T) {
+	t.Parallel()
 	node, b, _ := startWithUsers(t)
 	b.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")
 	b.expect("GET /v1/auth/users", withCookie, "", 200, `"alice"`)

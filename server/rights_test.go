@@ -36,6 +36,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
 // callTimeout is the timeout of one call.
@@ -83,10 +84,7 @@ type memberServer struct {
 
 func newMemberServer(t *testing.T, node *concord.Node) *memberServer {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := virtual.Listen(t)
 	s, err := New(node, node, Config{Listeners: []net.Listener{l}, HTTP: HTTPConfig{Profiles: true}})
 	if err != nil {
 		t.Fatal(err)
@@ -95,11 +93,14 @@ func newMemberServer(t *testing.T, node *concord.Node) *memberServer {
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
 	addr := l.Addr().String()
-	conn, err := grpc.NewClient("passthrough:"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("passthrough:"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(virtual.Dial))
 	if err != nil {
 		t.Fatal(err)
 	}
-	web := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8}}
+	transport := virtual.Transport()
+	transport.MaxIdleConnsPerHost = 8
+	transport.DisableCompression = true // Compression would slow down the tests that request every page.
+	web := &http.Client{Transport: transport}
 	return &memberServer{s, conn, web, "http://" + addr, func() error {
 		web.CloseIdleConnections()
 		err := conn.Close()
@@ -151,6 +152,9 @@ func (f *rightsCluster) must(_ any, err error) {
 	}
 }
 
+// sesameHash is a hash of the password "sesame" with the lowest cost. The default cost would slow down many tests.
+const sesameHash = "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$J1HoB7wFpXnp9PYlLewzsQ"
+
 // setUp creates the data that the rows use, and enables authentication.
 func (f *rightsCluster) setUp() {
 	f.t.Helper()
@@ -174,9 +178,9 @@ func (f *rightsCluster) setUp() {
 	f.must(n.GrantRole(ctx, kv.RootName, kv.RootName))
 	f.must(n.AddRole(ctx, "inside"))
 	f.must(n.GrantPermission(ctx, "inside", inside(kv.ReadWriteAccess)))
-	f.must(n.AddUser(ctx, kv.NewUser{Name: "insider", Password: "sesame"}))
+	f.must(n.AddUser(ctx, kv.NewUser{Name: "insider", Hash: sesameHash}))
 	f.must(n.GrantRole(ctx, "insider", "inside"))
-	f.must(n.AddUser(ctx, kv.NewUser{Name: "gone", Password: "sesame"}))
+	f.must(n.AddUser(ctx, kv.NewUser{Name: "gone", Hash: sesameHash}))
 	f.must(n.EnableAuth(ctx))
 	for i := range rightsMembers {
 		f.must(f.cluster.Node(i).AuthStatus(ctx)) // waits until the member has applied it
@@ -489,6 +493,10 @@ func (f *rightsCluster) checkCoverage() {
 // credential. It does so after the start, after a change of the leader, and after a restart.
 func TestRights(t *testing.T) {
 	need.Long(t)
+	virtual.Run(t, testRights)
+}
+
+func testRights(t *testing.T) {
 	f := newRightsCluster(t)
 	f.checkCoverage()
 	all := f.credentials()
