@@ -81,6 +81,8 @@ type SchemaCompiler func(Schema) (check func(*Op) *Violation, err error)
 
 // SchemaAdmin manages schemas. Changes need feature level 3 and the [ManageCluster] right. A caller without ManageCluster sees a schema
 // only if it has a permission for keys under the schema's prefix. Reads are linearizable.
+//
+// From feature level 4 on, a write permission that covers only the keys of schemas also allows changes to those schemas.
 type SchemaAdmin interface {
 	// Schemas returns the schemas without their documents, sorted by prefix.
 	Schemas(ctx context.Context) ([]Schema, error)
