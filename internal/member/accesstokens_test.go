@@ -46,55 +46,56 @@ func createToken(t testing.TB, n *Node, want kv.NewAccessToken) (secret string, 
 // TestAccessTokensOnAllMembers checks that an access token is valid on all members with exactly its permissions. After
 // the token was revoked, each member rejects it immediately.
 func TestAccessTokensOnAllMembers(t *testing.T) {
-	t.Parallel()
-	nodes := openCluster(t, 3)
-	enableAuth(t, nodes[0])
-	revision := nodes[0].Auth().Revision
-	secret, id := createToken(t, nodes[0], kv.NewAccessToken{Name: "app", Roles: []string{"bob"}, Permissions: []kv.Permission{{Access: kv.WriteAccess, Key: []byte("x")}}})
-	if got := nodes[0].Auth().Revision; got != revision {
-		t.Errorf("authentication revision %d after an access token was created, want %d; users must log in again", got, revision)
-	}
-	for i, n := range nodes {
-		ctx := access.WithToken(t.Context(), secret)
-		for name, err := range tokenCalls(ctx, n) {
-			want := error(nil)
-			if name != "put x" && name != "range b" {
-				want = kv.ErrPermissionDenied
+	virtualTime(t, func(t *testing.T) {
+		nodes := openCluster(t, 3)
+		enableAuth(t, nodes[0])
+		revision := nodes[0].Auth().Revision
+		secret, id := createToken(t, nodes[0], kv.NewAccessToken{Name: "app", Roles: []string{"bob"}, Permissions: []kv.Permission{{Access: kv.WriteAccess, Key: []byte("x")}}})
+		if got := nodes[0].Auth().Revision; got != revision {
+			t.Errorf("authentication revision %d after an access token was created, want %d; users must log in again", got, revision)
+		}
+		for i, n := range nodes {
+			ctx := access.WithToken(t.Context(), secret)
+			for name, err := range tokenCalls(ctx, n) {
+				want := error(nil)
+				if name != "put x" && name != "range b" {
+					want = kv.ErrPermissionDenied
+				}
+				checkErr(t, name, err, want)
 			}
-			checkErr(t, name, err, want)
+			c, err := n.TokenCaller(t.Context(), id)
+			checkErr(t, "caller of the token", err, nil)
+			if want := (kv.Caller{User: "token:app", Token: id.Mark()}); c != want {
+				t.Errorf("member %d: caller %+v, want %+v", i, c, want)
+			}
+			list, _, err := n.AccessTokens(ctx)
+			checkErr(t, "list the access tokens", err, nil)
+			if len(list) != 1 || list[0].ID != id {
+				t.Errorf("member %d: access tokens %+v, want only %v", i, list, id)
+			} else if list[0].LastUsed.IsZero() {
+				t.Errorf("member %d: the access token has no time of last use", i)
+			}
+			for name, err := range tokenCalls(access.WithToken(t.Context(), secret[1:]), n) {
+				checkErr(t, name+" with a damaged token", err, kv.ErrInvalidAuthToken)
+			}
+			for name, err := range tokenCalls(access.WithToken(t.Context(), kv.NewSecretToken()), n) {
+				checkErr(t, name+" with an unknown token", err, kv.ErrInvalidAuthToken)
+			}
 		}
-		c, err := n.TokenCaller(t.Context(), id)
-		checkErr(t, "caller of the token", err, nil)
-		if want := (kv.Caller{User: "token:app", Token: id.Mark()}); c != want {
-			t.Errorf("member %d: caller %+v, want %+v", i, c, want)
+		if _, err := nodes[2].RevokeAccessToken(t.Context(), id); err != nil {
+			t.Fatal(err)
 		}
-		list, _, err := n.AccessTokens(ctx)
-		checkErr(t, "list the access tokens", err, nil)
-		if len(list) != 1 || list[0].ID != id {
-			t.Errorf("member %d: access tokens %+v, want only %v", i, list, id)
-		} else if list[0].LastUsed.IsZero() {
-			t.Errorf("member %d: the access token has no time of last use", i)
+		for _, n := range nodes {
+			for name, err := range tokenCalls(access.WithToken(t.Context(), secret), n) {
+				checkErr(t, name+" with a revoked token", err, kv.ErrInvalidAuthToken)
+			}
 		}
-		for name, err := range tokenCalls(access.WithToken(t.Context(), secret[1:]), n) {
-			checkErr(t, name+" with a damaged token", err, kv.ErrInvalidAuthToken)
+		if _, err := nodes[0].DisableAuth(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-		for name, err := range tokenCalls(access.WithToken(t.Context(), kv.NewSecretToken()), n) {
-			checkErr(t, name+" with an unknown token", err, kv.ErrInvalidAuthToken)
-		}
-	}
-	if _, err := nodes[2].RevokeAccessToken(t.Context(), id); err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range nodes {
-		for name, err := range tokenCalls(access.WithToken(t.Context(), secret), n) {
-			checkErr(t, name+" with a revoked token", err, kv.ErrInvalidAuthToken)
-		}
-	}
-	if _, err := nodes[0].DisableAuth(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	_, err := nodes[0].Put(access.WithToken(t.Context(), secret), "b", "1")
-	checkErr(t, "put while authentication is off", err, nil)
+		_, err := nodes[0].Put(access.WithToken(t.Context(), secret), "b", "1")
+		checkErr(t, "put while authentication is off", err, nil)
+	})
 }
 
 // tokenCalls makes several calls and returns their errors.
@@ -130,57 +131,62 @@ func TestTokenCallerWithoutAuth(t *testing.T) {
 func TestWatchEndsWithToken(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	nodes := openCluster(t, 3)
-	enableAuth(t, nodes[0])
 	for name, c := range map[string]struct {
 		ttl  time.Duration
-		end  func(id kv.TokenID) error
+		end  func(ctx context.Context, nodes []*Node, id kv.TokenID) error
 		want error
 	}{
-		"revoked": {0, func(id kv.TokenID) error { _, err := nodes[1].RevokeAccessToken(t.Context(), id); return err }, kv.ErrInvalidAuthToken},
-		"expired": {500 * time.Millisecond, func(kv.TokenID) error { return nil }, kv.ErrInvalidAuthToken},
-		"role":    {0, func(kv.TokenID) error { _, err := nodes[0].DeleteRole(t.Context(), "reader"); return err }, kv.ErrPermissionDenied},
+		"revoked": {0, func(ctx context.Context, nodes []*Node, id kv.TokenID) error {
+			_, err := nodes[1].RevokeAccessToken(ctx, id)
+			return err
+		}, kv.ErrInvalidAuthToken},
+		"expired": {500 * time.Millisecond, func(context.Context, []*Node, kv.TokenID) error { return nil }, kv.ErrInvalidAuthToken},
+		"role": {0, func(ctx context.Context, nodes []*Node, _ kv.TokenID) error {
+			_, err := nodes[0].DeleteRole(ctx, "reader")
+			return err
+		}, kv.ErrPermissionDenied},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := nodes[0].AddRole(t.Context(), "reader"); err == nil { // the role can exist already
+			virtualTime(t, func(t *testing.T) {
+				nodes := openCluster(t, 3)
+				enableAuth(t, nodes[0])
+				_, err := nodes[0].AddRole(t.Context(), "reader")
+				checkErr(t, "add a role", err, nil)
 				_, err = nodes[0].GrantPermission(t.Context(), "reader", kv.Permission{Key: []byte("b")})
 				checkErr(t, "grant a permission", err, nil)
-			}
-			secret, id := createToken(t, nodes[0], kv.NewAccessToken{TTL: c.ttl, Roles: []string{"reader"}})
-			ended, started := make(chan error, len(nodes)), make(chan bool, len(nodes))
-			for _, n := range nodes {
-				go func() {
-					for batch, err := range n.Watch(access.WithToken(t.Context(), secret), kv.WatchRequest{Key: []byte("b")}) {
-						if err != nil {
-							ended <- err
-							return
+				secret, id := createToken(t, nodes[0], kv.NewAccessToken{TTL: c.ttl, Roles: []string{"reader"}})
+				ended, started := make(chan error, len(nodes)), make(chan bool, len(nodes))
+				for _, n := range nodes {
+					go func() {
+						for batch, err := range n.Watch(access.WithToken(t.Context(), secret), kv.WatchRequest{Key: []byte("b")}) {
+							if err != nil {
+								ended <- err
+								return
+							}
+							if batch.Events == nil {
+								started <- true
+							}
 						}
-						if batch.Events == nil {
-							started <- true
-						}
-					}
-				}()
-			}
-			for range nodes {
-				select {
-				case <-started:
-				case err := <-ended:
-					if name != "expired" { // on a slow machine the token can expire before the watch starts
+					}()
+				}
+				for range nodes {
+					select {
+					case <-started:
+					case err := <-ended:
 						t.Fatal(err)
 					}
-					ended <- err
 				}
-			}
-			_, other := createToken(t, nodes[0], kv.NewAccessToken{})
-			if _, err := nodes[0].RevokeAccessToken(t.Context(), other); err != nil {
-				t.Fatal(err)
-			}
-			if err := c.end(id); err != nil {
-				t.Fatal(err)
-			}
-			for range nodes {
-				checkErr(t, "watch", <-ended, c.want)
-			}
+				_, other := createToken(t, nodes[0], kv.NewAccessToken{})
+				if _, err := nodes[0].RevokeAccessToken(t.Context(), other); err != nil {
+					t.Fatal(err)
+				}
+				if err := c.end(t.Context(), nodes, id); err != nil {
+					t.Fatal(err)
+				}
+				for range nodes {
+					checkErr(t, "watch", <-ended, c.want)
+				}
+			})
 		})
 	}
 }
@@ -188,66 +194,67 @@ func TestWatchEndsWithToken(t *testing.T) {
 // TestBootstrapAuth checks that exactly one member succeeds if all members set up authentication at the same time. Only
 // the root token of that member is valid then, and it cannot be revoked until there is another root token.
 func TestBootstrapAuth(t *testing.T) {
-	t.Parallel()
-	nodes := openCluster(t, 3)
-	ctx := t.Context()
-	anonymous := kv.WithCaller(ctx, kv.Caller{})
-	secrets := make([]string, len(nodes))
-	ids := make([]kv.TokenID, len(nodes))
-	var group sync.WaitGroup
-	var winner atomic.Int64 // index of the member that has set up authentication
-	winner.Store(-1)
-	for i, n := range nodes {
-		secrets[i], ids[i] = newSecretToken(t)
-		group.Go(func() {
-			done, err := n.Bootstrap(anonymous, ids[i])
-			if err != nil {
-				t.Errorf("member %d: %v", i, err)
-			}
-			if done && !winner.CompareAndSwap(-1, int64(i)) {
-				t.Errorf("members %d and %d have both set up authentication", winner.Load(), i)
-			}
-		})
-	}
-	group.Wait()
-	root := int(winner.Load())
-	if root < 0 {
-		t.Fatal("no member has set up authentication")
-	}
-	for i, n := range nodes {
-		s, err := n.AuthStatus(ctx)
-		checkErr(t, "authentication status", err, nil)
-		if !s.Enabled {
-			t.Errorf("member %d: authentication is off, want on", i)
+	virtualTime(t, func(t *testing.T) {
+		nodes := openCluster(t, 3)
+		ctx := t.Context()
+		anonymous := kv.WithCaller(ctx, kv.Caller{})
+		secrets := make([]string, len(nodes))
+		ids := make([]kv.TokenID, len(nodes))
+		var group sync.WaitGroup
+		var winner atomic.Int64 // index of the member that has set up authentication
+		winner.Store(-1)
+		for i, n := range nodes {
+			secrets[i], ids[i] = newSecretToken(t)
+			group.Go(func() {
+				done, err := n.Bootstrap(anonymous, ids[i])
+				if err != nil {
+					t.Errorf("member %d: %v", i, err)
+				}
+				if done && !winner.CompareAndSwap(-1, int64(i)) {
+					t.Errorf("members %d and %d have both set up authentication", winner.Load(), i)
+				}
+			})
 		}
-		_, err = n.Put(anonymous, "a", "1")
-		checkErr(t, "put without a user", err, kv.ErrUserEmpty)
-		want := error(kv.ErrInvalidAuthToken)
-		if i == root {
-			want = nil
+		group.Wait()
+		root := int(winner.Load())
+		if root < 0 {
+			t.Fatal("no member has set up authentication")
 		}
-		_, err = n.Put(access.WithToken(ctx, secrets[i]), "a", "1")
-		checkErr(t, fmt.Sprintf("put with the token of member %d", i), err, want)
-	}
-	n := nodes[0]
-	_, err := n.RevokeAccessToken(access.WithToken(ctx, secrets[root]), ids[root])
-	checkErr(t, "revoke the only root token", err, kv.ErrLastRoot)
-	second, id := newSecretToken(t)
-	for range 2 { // the second call has no effect
-		checkErr(t, "add a second root token", n.EnsureRootToken(ctx, id), nil)
-	}
-	_, err = n.RevokeAccessToken(anonymous, id)
-	checkErr(t, "revoke without a user", err, kv.ErrUserEmpty)
-	_, err = n.Get(ctx, revokedkey.Of(id), kv.Strong)
-	checkErr(t, "read the record of a denied revocation", err, kv.ErrKeyNotFound)
-	_, err = n.RevokeAccessToken(access.WithToken(ctx, second), ids[root])
-	checkErr(t, "revoke the first root token", err, nil)
-	checkValue(t, n, revokedkey.Of(ids[root]), "")
-	list, _, err := n.AccessTokens(access.WithToken(ctx, second))
-	checkErr(t, "list the access tokens", err, nil)
-	if len(list) != 1 || list[0].ID != id {
-		t.Errorf("access tokens %+v, want only %v", list, id)
-	}
+		for i, n := range nodes {
+			s, err := n.AuthStatus(ctx)
+			checkErr(t, "authentication status", err, nil)
+			if !s.Enabled {
+				t.Errorf("member %d: authentication is off, want on", i)
+			}
+			_, err = n.Put(anonymous, "a", "1")
+			checkErr(t, "put without a user", err, kv.ErrUserEmpty)
+			want := error(kv.ErrInvalidAuthToken)
+			if i == root {
+				want = nil
+			}
+			_, err = n.Put(access.WithToken(ctx, secrets[i]), "a", "1")
+			checkErr(t, fmt.Sprintf("put with the token of member %d", i), err, want)
+		}
+		n := nodes[0]
+		_, err := n.RevokeAccessToken(access.WithToken(ctx, secrets[root]), ids[root])
+		checkErr(t, "revoke the only root token", err, kv.ErrLastRoot)
+		second, id := newSecretToken(t)
+		for range 2 { // the second call has no effect
+			checkErr(t, "add a second root token", n.EnsureRootToken(ctx, id), nil)
+		}
+		_, err = n.RevokeAccessToken(anonymous, id)
+		checkErr(t, "revoke without a user", err, kv.ErrUserEmpty)
+		_, err = n.Get(ctx, revokedkey.Of(id), kv.Strong)
+		checkErr(t, "read the record of a denied revocation", err, kv.ErrKeyNotFound)
+		_, err = n.RevokeAccessToken(access.WithToken(ctx, second), ids[root])
+		checkErr(t, "revoke the first root token", err, nil)
+		checkValue(t, n, revokedkey.Of(ids[root]), "")
+		list, _, err := n.AccessTokens(access.WithToken(ctx, second))
+		checkErr(t, "list the access tokens", err, nil)
+		if len(list) != 1 || list[0].ID != id {
+			t.Errorf("access tokens %+v, want only %v", list, id)
+		}
+	})
 }
 
 // newSecretToken returns the secret and the ID of a token that does not exist yet.
@@ -328,7 +335,7 @@ func TestAccessTokens(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	t.Run("one member", func(t *testing.T) { kvtest.RunAccessTokens(t, open(t, t.TempDir()), kvtest.Options{}) })
-	t.Run("three members", func(t *testing.T) { kvtest.RunAccessTokens(t, openCluster(t, 3)[2], kvtest.Options{}) })
+	t.Run("three members", func(t *testing.T) { kvtest.RunAccessTokens(t, openRealCluster(t, 3)[2], kvtest.Options{}) })
 }
 
 // BenchmarkTokenCheck measures the work of a server for each request with an access token: it finds the token and checks

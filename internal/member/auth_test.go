@@ -24,9 +24,14 @@ func withUser(t testing.TB, n *Node, user string) context.Context {
 	return kv.WithCaller(t.Context(), kv.Caller{User: user, AuthRevision: n.Auth().Revision})
 }
 
-// enableAuth adds three users and turns authentication on: root with the password "secret", alice, who may read and
+// enableAuth adds three users and turns authentication on: root, who has no password, alice, who may read and
 // write the keys a to c, and bob, who may read the key b.
 func enableAuth(t testing.TB, n *Node) {
+	t.Helper()
+	enableAuthWith(t, n, kv.NewUser{Name: "root", NoPassword: true}) // Hashing a password takes longer than most tests.
+}
+
+func enableAuthWith(t testing.TB, n *Node, root kv.NewUser) {
 	t.Helper()
 	ctx := t.Context()
 	do := func(_ kv.Header, err error) {
@@ -35,7 +40,7 @@ func enableAuth(t testing.TB, n *Node) {
 			t.Fatal(err)
 		}
 	}
-	do(n.AddUser(ctx, kv.NewUser{Name: "root", Password: "secret"}))
+	do(n.AddUser(ctx, root))
 	do(n.GrantRole(ctx, "root", "root"))
 	for user, p := range map[string]kv.Permission{
 		"alice": {Access: kv.ReadWriteAccess, Key: []byte("a"), End: []byte("c")},
@@ -61,24 +66,25 @@ func checkErr(t testing.TB, call string, err, want error) {
 // lacks the permission.
 func TestAllCallsCheckPermissions(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	nodes := openCluster(t, 3)
-	enableAuth(t, nodes[0])
-	for _, n := range nodes {
-		if err := n.Ready(t.Context()); err != nil {
-			t.Fatal(err)
+	virtualTime(t, func(t *testing.T) {
+		nodes := openCluster(t, 3)
+		enableAuth(t, nodes[0])
+		for _, n := range nodes {
+			if err := n.Ready(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			anonymous := kv.WithCaller(t.Context(), kv.Caller{})
+			for name, call := range storeCalls(n) {
+				checkErr(t, name+" without a user", call(anonymous), kv.ErrUserEmpty)
+				checkErr(t, name+" as root", call(withUser(t, n, "root")), nil)
+			}
+			for name, call := range adminCalls(n) {
+				checkErr(t, name+" without a user", call(anonymous), kv.ErrUserEmpty)
+				checkErr(t, name+" as alice", call(withUser(t, n, "alice")), kv.ErrPermissionDenied)
+				checkErr(t, name+" as an unknown user", call(withUser(t, n, "mallory")), kv.ErrUserNotFound)
+			}
 		}
-		anonymous := kv.WithCaller(t.Context(), kv.Caller{})
-		for name, call := range storeCalls(n) {
-			checkErr(t, name+" without a user", call(anonymous), kv.ErrUserEmpty)
-			checkErr(t, name+" as root", call(withUser(t, n, "root")), nil)
-		}
-		for name, call := range adminCalls(n) {
-			checkErr(t, name+" without a user", call(anonymous), kv.ErrUserEmpty)
-			checkErr(t, name+" as alice", call(withUser(t, n, "alice")), kv.ErrPermissionDenied)
-			checkErr(t, name+" as an unknown user", call(withUser(t, n, "mallory")), kv.ErrUserNotFound)
-		}
-	}
+	})
 }
 
 // storeCalls returns calls that need no administration rights. They succeed for root.
@@ -279,7 +285,7 @@ func TestPasswords(t *testing.T) {
 	ctx := t.Context()
 	_, err := n.CheckPassword(ctx, "root", "secret")
 	checkErr(t, "check a password while authentication is off", err, kv.ErrAuthNotEnabled)
-	enableAuth(t, n)
+	enableAuthWith(t, n, kv.NewUser{Name: "root", Password: "secret"})
 	old, err := bcrypt.GenerateFromPassword([]byte("from etcd"), bcrypt.MinCost)
 	if err != nil {
 		t.Fatal(err)
@@ -326,90 +332,92 @@ func TestPasswords(t *testing.T) {
 // TestLoginTokensOnAllMembers checks that a login token is valid on all members until it is revoked, its user changes
 // or authentication is turned off.
 func TestLoginTokensOnAllMembers(t *testing.T) {
-	t.Parallel()
-	nodes := openCluster(t, 3)
-	ctx := t.Context()
-	enableAuth(t, nodes[0])
-	add := func(id byte, user string, ttl time.Duration) error {
-		revision := nodes[0].Auth().Revision
-		_, err := nodes[0].AddToken(ctx, kv.LoginToken{ID: kv.TokenID{id}, Caller: kv.Caller{User: user, AuthRevision: revision}, TTL: ttl})
-		return err
-	}
-	checkToken := func(id byte, user string, want error) {
-		t.Helper()
-		for _, n := range nodes {
-			if err := n.Ready(ctx); err != nil { // waits until the member has applied all acknowledged writes
-				t.Fatal(err)
-			}
-			c, err := n.TokenCaller(ctx, kv.TokenID{id})
-			checkErr(t, fmt.Sprintf("login token %d", id), err, want)
-			if c.User != user {
-				t.Errorf("login token %d belongs to user %q, want %q", id, c.User, user)
+	virtualTime(t, func(t *testing.T) {
+		nodes := openCluster(t, 3)
+		ctx := t.Context()
+		enableAuth(t, nodes[0])
+		add := func(id byte, user string, ttl time.Duration) error {
+			revision := nodes[0].Auth().Revision
+			_, err := nodes[0].AddToken(ctx, kv.LoginToken{ID: kv.TokenID{id}, Caller: kv.Caller{User: user, AuthRevision: revision}, TTL: ttl})
+			return err
+		}
+		checkToken := func(id byte, user string, want error) {
+			t.Helper()
+			for _, n := range nodes {
+				if err := n.Ready(ctx); err != nil { // waits until the member has applied all acknowledged writes
+					t.Fatal(err)
+				}
+				c, err := n.TokenCaller(ctx, kv.TokenID{id})
+				checkErr(t, fmt.Sprintf("login token %d", id), err, want)
+				if c.User != user {
+					t.Errorf("login token %d belongs to user %q, want %q", id, c.User, user)
+				}
 			}
 		}
-	}
-	checkErr(t, "add a token for alice", add(1, "alice", time.Hour), nil)
-	checkErr(t, "add a second token for alice", add(2, "alice", time.Hour), nil)
-	checkErr(t, "add a token with a short TTL", add(3, "bob", time.Millisecond), nil)
-	checkErr(t, "add a token for an unknown user", add(4, "mallory", time.Hour), kv.ErrAuthFailed)
-	checkErr(t, "add a token without a TTL", add(4, "bob", 0), kv.ErrInvalidTTL)
-	checkToken(1, "alice", nil)
-	checkToken(9, "", kv.ErrInvalidAuthToken)
-	_, err := nodes[1].RevokeToken(ctx, kv.TokenID{1})
-	checkErr(t, "revoke a token", err, nil)
-	checkToken(1, "", kv.ErrInvalidAuthToken)
-	old := nodes[0].Auth().Revision
-	_, err = nodes[1].SetPassword(ctx, "alice", "new")
-	checkErr(t, "change the password of alice", err, nil)
-	checkToken(2, "", kv.ErrInvalidAuthToken)
-	_, err = nodes[0].AddToken(ctx, kv.LoginToken{ID: kv.TokenID{5}, Caller: kv.Caller{User: "bob", AuthRevision: old}, TTL: time.Hour})
-	checkErr(t, "add a token for an old login", err, kv.ErrAuthOldRevision)
-	checkErr(t, "add a token for bob", add(6, "bob", time.Hour), nil)
-	_, err = nodes[0].DisableAuth(ctx)
-	checkErr(t, "turn authentication off", err, nil)
-	checkToken(6, "", kv.ErrInvalidAuthToken)
-	checkErr(t, "add a token while authentication is off", add(7, "bob", time.Hour), kv.ErrAuthNotEnabled)
+		checkErr(t, "add a token for alice", add(1, "alice", time.Hour), nil)
+		checkErr(t, "add a second token for alice", add(2, "alice", time.Hour), nil)
+		checkErr(t, "add a token with a short TTL", add(3, "bob", time.Millisecond), nil)
+		checkErr(t, "add a token for an unknown user", add(4, "mallory", time.Hour), kv.ErrAuthFailed)
+		checkErr(t, "add a token without a TTL", add(4, "bob", 0), kv.ErrInvalidTTL)
+		checkToken(1, "alice", nil)
+		checkToken(9, "", kv.ErrInvalidAuthToken)
+		_, err := nodes[1].RevokeToken(ctx, kv.TokenID{1})
+		checkErr(t, "revoke a token", err, nil)
+		checkToken(1, "", kv.ErrInvalidAuthToken)
+		old := nodes[0].Auth().Revision
+		_, err = nodes[1].SetPassword(ctx, "alice", "new")
+		checkErr(t, "change the password of alice", err, nil)
+		checkToken(2, "", kv.ErrInvalidAuthToken)
+		_, err = nodes[0].AddToken(ctx, kv.LoginToken{ID: kv.TokenID{5}, Caller: kv.Caller{User: "bob", AuthRevision: old}, TTL: time.Hour})
+		checkErr(t, "add a token for an old login", err, kv.ErrAuthOldRevision)
+		checkErr(t, "add a token for bob", add(6, "bob", time.Hour), nil)
+		_, err = nodes[0].DisableAuth(ctx)
+		checkErr(t, "turn authentication off", err, nil)
+		checkToken(6, "", kv.ErrInvalidAuthToken)
+		checkErr(t, "add a token while authentication is off", add(7, "bob", time.Hour), kv.ErrAuthNotEnabled)
+	})
 }
 
 // TestOutdatedMemberCannotGrantAccess uses callers that a member has authenticated before users or tokens were changed.
 // The cluster must check the current permissions. Changes for other users do not require a new login.
 func TestOutdatedMemberCannotGrantAccess(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	nodes := openCluster(t, 3)
-	ctx := t.Context()
-	enableAuth(t, nodes[0])
-	id := kv.TokenID{1}
-	caller := kv.Caller{User: "alice", AuthRevision: nodes[0].Auth().Revision}
-	_, err := nodes[0].AddToken(ctx, kv.LoginToken{ID: id, Caller: caller, TTL: time.Hour})
-	checkErr(t, "add a token", err, nil)
-	callers := make([]context.Context, len(nodes)) // by member
-	for i, n := range nodes {
-		c, err := n.TokenCaller(ctx, id)
-		checkErr(t, "authenticate with the token", err, nil)
-		callers[i] = kv.WithCaller(ctx, c)
-	}
-	checkAll := func(when string, want error) {
-		t.Helper()
+	virtualTime(t, func(t *testing.T) {
+		nodes := openCluster(t, 3)
+		ctx := t.Context()
+		enableAuth(t, nodes[0])
+		id := kv.TokenID{1}
+		caller := kv.Caller{User: "alice", AuthRevision: nodes[0].Auth().Revision}
+		_, err := nodes[0].AddToken(ctx, kv.LoginToken{ID: id, Caller: caller, TTL: time.Hour})
+		checkErr(t, "add a token", err, nil)
+		callers := make([]context.Context, len(nodes)) // by member
 		for i, n := range nodes {
-			for name, call := range aliceCalls(n) {
-				checkErr(t, name+" "+when, call(callers[i]), want)
+			c, err := n.TokenCaller(ctx, id)
+			checkErr(t, "authenticate with the token", err, nil)
+			callers[i] = kv.WithCaller(ctx, c)
+		}
+		checkAll := func(when string, want error) {
+			t.Helper()
+			for i, n := range nodes {
+				for name, call := range aliceCalls(n) {
+					checkErr(t, name+" "+when, call(callers[i]), want)
+				}
 			}
 		}
-	}
-	checkAll("with a valid token", nil)
-	_, err = nodes[0].AddRole(ctx, "another")
-	checkErr(t, "add a role", err, nil)
-	checkAll("after a change of another role", nil)
-	_, err = nodes[0].GrantPermission(ctx, "alice", kv.Permission{Access: kv.ReadAccess, Key: []byte("a"), End: []byte("c")})
-	checkErr(t, "replace the permission of alice", err, nil)
-	for i, n := range nodes {
-		_, err := n.Put(callers[i], "a", "2")
-		checkErr(t, "put after the write permission was revoked", err, kv.ErrPermissionDenied)
-	}
-	_, err = nodes[0].RevokeToken(ctx, id)
-	checkErr(t, "revoke the token", err, nil)
-	checkAll("with a revoked token", kv.ErrInvalidAuthToken)
+		checkAll("with a valid token", nil)
+		_, err = nodes[0].AddRole(ctx, "another")
+		checkErr(t, "add a role", err, nil)
+		checkAll("after a change of another role", nil)
+		_, err = nodes[0].GrantPermission(ctx, "alice", kv.Permission{Access: kv.ReadAccess, Key: []byte("a"), End: []byte("c")})
+		checkErr(t, "replace the permission of alice", err, nil)
+		for i, n := range nodes {
+			_, err := n.Put(callers[i], "a", "2")
+			checkErr(t, "put after the write permission was revoked", err, kv.ErrPermissionDenied)
+		}
+		_, err = nodes[0].RevokeToken(ctx, id)
+		checkErr(t, "revoke the token", err, nil)
+		checkAll("with a revoked token", kv.ErrInvalidAuthToken)
+	})
 }
 
 // aliceCalls returns calls that alice may make.
@@ -496,51 +504,53 @@ func TestStoreWithUser(t *testing.T) {
 // forwards a change of the member list.
 func TestMemberChangePermissions(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	nodes := openCluster(t, 3)
-	enableAuth(t, nodes[0])
-	for i, n := range nodes {
-		if err := n.Ready(t.Context()); err != nil {
-			t.Fatal(err)
+	virtualTime(t, func(t *testing.T) {
+		nodes := openCluster(t, 3)
+		enableAuth(t, nodes[0])
+		for i, n := range nodes {
+			if err := n.Ready(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			m := kv.Member{Name: fmt.Sprint("learner", i), Learner: true, PeerAddrs: []string{fmt.Sprintf("192.0.2.%d:1", i+1)}}
+			m, err := n.AddMember(withUser(t, n, "root"), m)
+			if err != nil {
+				t.Fatal(err)
+			}
+			change := []machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: m.ID}}}
+			// ServeChange is called directly, because RemoveMember checks the permission before it forwards the call.
+			if _, err := n.ServeChange(withUser(t, n, "alice"), membership.ChangeRequest{Changes: change}); !errors.Is(err, kv.ErrNotLeader) {
+				checkErr(t, "remove a member as alice", err, kv.ErrPermissionDenied)
+			}
+			checkErr(t, "remove a member as root", n.RemoveMember(withUser(t, n, "root"), m.ID), nil)
 		}
-		m := kv.Member{Name: fmt.Sprint("learner", i), Learner: true, PeerAddrs: []string{fmt.Sprintf("192.0.2.%d:1", i+1)}}
-		m, err := n.AddMember(withUser(t, n, "root"), m)
-		if err != nil {
-			t.Fatal(err)
+		members, err := nodes[0].Members(withUser(t, nodes[0], "bob"))
+		checkErr(t, "list the members as bob", err, nil)
+		if len(members) != 3 {
+			t.Errorf("%d members, want 3", len(members))
 		}
-		change := []machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: m.ID}}}
-		// ServeChange is called directly, because RemoveMember checks the permission before it forwards the call.
-		if _, err := n.ServeChange(withUser(t, n, "alice"), membership.ChangeRequest{Changes: change}); !errors.Is(err, kv.ErrNotLeader) {
-			checkErr(t, "remove a member as alice", err, kv.ErrPermissionDenied)
-		}
-		checkErr(t, "remove a member as root", n.RemoveMember(withUser(t, n, "root"), m.ID), nil)
-	}
-	members, err := nodes[0].Members(withUser(t, nodes[0], "bob"))
-	checkErr(t, "list the members as bob", err, nil)
-	if len(members) != 3 {
-		t.Errorf("%d members, want 3", len(members))
-	}
+	})
 }
 
 // TestMembersAfterEnableAuth checks that members reject callers without a user immediately after authentication was
 // turned on, although they may not have applied that change yet.
 func TestMembersAfterEnableAuth(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	nodes := openCluster(t, 3)
-	enableAuth(t, nodes[0])
-	anonymous := kv.WithCaller(t.Context(), kv.Caller{})
-	for range 50 {
-		if _, err := nodes[0].DisableAuth(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := nodes[0].EnableAuth(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		for _, n := range nodes[1:] {
-			if members, err := n.Members(anonymous); err == nil {
-				t.Fatalf("a caller without a user has received the member list %+v", members)
+	virtualTime(t, func(t *testing.T) {
+		nodes := openCluster(t, 3)
+		enableAuth(t, nodes[0])
+		anonymous := kv.WithCaller(t.Context(), kv.Caller{})
+		for range 50 {
+			if _, err := nodes[0].DisableAuth(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := nodes[0].EnableAuth(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			for _, n := range nodes[1:] {
+				if members, err := n.Members(anonymous); err == nil {
+					t.Fatalf("a caller without a user has received the member list %+v", members)
+				}
 			}
 		}
-	}
+	})
 }

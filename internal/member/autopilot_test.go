@@ -14,7 +14,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -45,7 +44,7 @@ func (c *testCluster) waitVoters(want ...int) {
 // openNew opens a member that is not in the peer lists of the other members. It joins the cluster.
 func (c *testCluster) openNew() int {
 	c.t.Helper()
-	addr := loopback.For(c.t)
+	addr := c.net.newAddr()
 	i := len(c.nodes)
 	c.peers = maps.Clone(c.peers)
 	c.peers[c.name(i)] = addr
@@ -82,80 +81,83 @@ func fastElections() Option { return Timing(20*time.Millisecond, 400*time.Millis
 // member ID and becomes a voter without a command of an operator.
 func TestLostDisk(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	c := newTestCluster(t, 3, fastElections())
-	c.openAll()
-	for i := range 3 {
-		key := fmt.Sprint("k", i)
-		if _, err := c.nodes[i].Put(t.Context(), key, "1"); err != nil {
-			t.Fatal(err)
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections())
+		c.openAll()
+		for i := range 3 {
+			key := fmt.Sprint("k", i)
+			if _, err := c.nodes[i].Put(t.Context(), key, "1"); err != nil {
+				t.Fatal(err)
+			}
+			old := c.nodes[i].id
+			c.close(i)
+			if err := os.RemoveAll(c.dirs[i]); err != nil {
+				t.Fatal(err)
+			}
+			c.open(i)
+			c.waitVoters(0, 1, 2)
+			if c.nodes[i].id == old {
+				t.Errorf("%s has its old ID %v after the disk was lost, want a new one", c.name(i), old)
+			}
+			checkValue(t, c.nodes[i], key, "1")
 		}
-		old := c.nodes[i].id
-		c.close(i)
-		if err := os.RemoveAll(c.dirs[i]); err != nil {
-			t.Fatal(err)
-		}
-		c.open(i)
-		c.waitVoters(0, 1, 2)
-		if c.nodes[i].id == old {
-			t.Errorf("%s has its old ID %v after the disk was lost, want a new one", c.name(i), old)
-		}
-		checkValue(t, c.nodes[i], key, "1")
-	}
+	})
 }
 
 // TestGrow checks that a cluster of one member gets two more voters at the same time, and two more when the
 // setting for the number of voters is 5.
 func TestGrow(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	c := newTestCluster(t, 1, fastElections())
-	c.openAll()
-	c.openNew()
-	c.waitLearner(1)
-	c.waitFor(func() error {
-		const want = "with one more"
-		if r := c.nodes[0].LastDecision(); len(r.Explanation) != 1 || !strings.Contains(r.Explanation[0], want) {
-			return fmt.Errorf("explanation %q, want one that contains %q", r.Explanation, want)
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, fastElections())
+		c.openAll()
+		c.openNew()
+		c.waitLearner(1)
+		c.waitFor(func() error {
+			const want = "with one more"
+			if r := c.nodes[0].LastDecision(); len(r.Explanation) != 1 || !strings.Contains(r.Explanation[0], want) {
+				return fmt.Errorf("explanation %q, want one that contains %q", r.Explanation, want)
+			}
+			return nil
+		})
+		c.waitVoters(0)
+		c.openNew()
+		c.waitVoters(0, 1, 2)
+		c.openNew()
+		c.openNew()
+		c.waitLearner(3)
+		c.waitLearner(4)
+		c.waitVoters(0, 1, 2)
+		c.changeSettings(3, func(s *Settings) { s.Voters = 5 })
+		c.waitVoters(0, 1, 2, 3, 4)
+		for i := range c.nodes {
+			if _, err := c.nodes[i].Put(t.Context(), "k", "v"); err != nil {
+				t.Errorf("put on %s: %v", c.name(i), err)
+			}
 		}
-		return nil
 	})
-	c.waitVoters(0)
-	c.openNew()
-	c.waitVoters(0, 1, 2)
-	c.openNew()
-	c.openNew()
-	c.waitLearner(3)
-	c.waitLearner(4)
-	c.waitVoters(0, 1, 2)
-	c.changeSettings(3, func(s *Settings) { s.Voters = 5 })
-	c.waitVoters(0, 1, 2, 3, 4)
-	for i := range c.nodes {
-		if _, err := c.nodes[i].Put(t.Context(), "k", "v"); err != nil {
-			t.Errorf("put on %s: %v", c.name(i), err)
-		}
-	}
 }
 
 // TestDeadMemberIsReplaced checks that a learner gets the vote of a member that does not respond for the time
 // DeadAfter.
 func TestDeadMemberIsReplaced(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 3, fastElections())
-	c.openAll()
-	c.openNew()
-	c.waitLearner(3)
-	c.waitVoters(0, 1, 2)
-	c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Second })
-	c.close(1)
-	c.waitVoters(0, 2, 3)
-	c.open(1) // it was demoted, and continues with its data
-	c.waitLearner(1)
-	if err := c.nodes[0].Capabilities().DemoteMember(t.Context(), c.nodes[3].id); err != nil {
-		t.Fatal(err)
-	}
-	c.waitVoters(0, 1, 2)
-	c.waitEntry(c.nodes[3].id, func(m kv.Member) bool { return m.Demoted })
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections())
+		c.openAll()
+		c.openNew()
+		c.waitLearner(3)
+		c.waitVoters(0, 1, 2)
+		c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Second })
+		c.close(1)
+		c.waitVoters(0, 2, 3)
+		c.open(1) // it was demoted, and continues with its data
+		c.waitLearner(1)
+		if err := c.nodes[0].Capabilities().DemoteMember(t.Context(), c.nodes[3].id); err != nil {
+			t.Fatal(err)
+		}
+		c.waitVoters(0, 1, 2)
+		c.waitEntry(c.nodes[3].id, func(m kv.Member) bool { return m.Demoted })
+	})
 }
 
 func TestNewNameAtTheAddressOfADeadVoter(t *testing.T) { joinAtOldAddress(t, false) }
@@ -163,20 +165,21 @@ func TestNewNameAtTheAddressOfADeadVoter(t *testing.T) { joinAtOldAddress(t, fal
 func TestNewNameAtTheAddressOfAStoppedLearner(t *testing.T) { joinAtOldAddress(t, true) }
 
 func joinAtOldAddress(t *testing.T, learner bool) {
-	t.Parallel()
-	c := newTestCluster(t, 3, fastElections())
-	c.openAll()
-	if learner {
-		c.waitFor(func() error { return c.nodes[0].DemoteMember(t.Context(), c.nodes[1].id) })
-	} else {
-		c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Second })
-	}
-	members := c.nodes[0].machine.Members()
-	old := members[slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == c.nodes[1].id })]
-	c.close(1)
-	c.waitFor(func() error {
-		_, err := c.nodes[0].admitMember(t.Context(), joinRequest{kv.Member{ID: 9, Name: "new", PeerAddrs: old.PeerAddrs, Level: old.Level}})
-		return err
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections())
+		c.openAll()
+		if learner {
+			c.waitFor(func() error { return c.nodes[0].DemoteMember(t.Context(), c.nodes[1].id) })
+		} else {
+			c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Second })
+		}
+		members := c.nodes[0].machine.Members()
+		old := members[slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == c.nodes[1].id })]
+		c.close(1)
+		c.waitFor(func() error {
+			_, err := c.nodes[0].admitMember(t.Context(), joinRequest{kv.Member{ID: 9, Name: "new", PeerAddrs: old.PeerAddrs, Level: old.Level}})
+			return err
+		})
 	})
 }
 
@@ -184,35 +187,36 @@ func joinAtOldAddress(t *testing.T, learner bool) {
 // operator can then promote the member.
 func TestAutopilotOff(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	c := newTestCluster(t, 3, fastElections())
-	c.openAll()
-	c.changeSettings(0, func(s *Settings) { s.Autopilot, s.DeadAfter = false, time.Second })
-	c.close(1)
-	if err := os.RemoveAll(c.dirs[1]); err != nil {
-		t.Fatal(err)
-	}
-	c.open(1)
-	c.waitLearner(1)
-	c.waitFor(func() error {
-		for _, i := range []int{0, 2} {
-			if r := c.nodes[i].LastDecision(); len(r.Explanation) == 2 && strings.Contains(r.Explanation[1], "takes the vote of") {
-				return nil
-			}
-		}
-		return fmt.Errorf("reports %+v and %+v contain no planned vote change", c.nodes[0].LastDecision(), c.nodes[2].LastDecision())
-	})
-	c.waitLearner(1)
-	// The promoted member replaces the voter with its old member ID.
-	c.waitFor(func() error { // a new leader may not know yet that the learner has all entries
-		if err := c.nodes[2].PromoteMember(t.Context(), c.nodes[1].id); kv.CodeOf(err) == kv.FailedPrecondition {
-			return err
-		} else if err != nil {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections())
+		c.openAll()
+		c.changeSettings(0, func(s *Settings) { s.Autopilot, s.DeadAfter = false, time.Second })
+		c.close(1)
+		if err := os.RemoveAll(c.dirs[1]); err != nil {
 			t.Fatal(err)
 		}
-		return nil
+		c.open(1)
+		c.waitLearner(1)
+		c.waitFor(func() error {
+			for _, i := range []int{0, 2} {
+				if r := c.nodes[i].LastDecision(); len(r.Explanation) == 2 && strings.Contains(r.Explanation[1], "takes the vote of") {
+					return nil
+				}
+			}
+			return fmt.Errorf("reports %+v and %+v contain no planned vote change", c.nodes[0].LastDecision(), c.nodes[2].LastDecision())
+		})
+		c.waitLearner(1)
+		// The promoted member replaces the voter with its old member ID.
+		c.waitFor(func() error { // a new leader may not know yet that the learner has all entries
+			if err := c.nodes[2].PromoteMember(t.Context(), c.nodes[1].id); kv.CodeOf(err) == kv.FailedPrecondition {
+				return err
+			} else if err != nil {
+				t.Fatal(err)
+			}
+			return nil
+		})
+		c.waitVoters(0, 1, 2)
 	})
-	c.waitVoters(0, 1, 2)
 }
 
 func TestAutopilotSettings(t *testing.T) {
@@ -241,41 +245,42 @@ func TestAutopilotSettings(t *testing.T) {
 // enabled, and an older program can then neither start nor join.
 func TestRollingUpgrade(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	c := newTestCluster(t, 3, fastElections(), withLevel(1))
-	c.openAll()
-	enable := kv.HistoryChange{Enabled: new(true)}
-	for i := range c.nodes {
-		if i == len(c.nodes)-1 {
-			if err := c.nodes[0].History().ChangeHistory(t.Context(), enable); !errors.Is(err, kv.ErrUnsupported) || !strings.Contains(err.Error(), `"n3"`) {
-				t.Errorf("enable history before the last upgrade: %v, want an error that names n3", err)
-			}
-		}
-		c.waitLevel(1)
-		c.close(i)
-		c.open(i, withLevel(2))
-		c.waitFor(func() error { // until the member list contains the new level
-			for _, m := range c.nodes[0].machine.Members() {
-				if m.ID == c.nodes[i].id && m.Level == 2 && m.Version == Version {
-					return nil
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections(), withLevel(1))
+		c.openAll()
+		enable := kv.HistoryChange{Enabled: new(true)}
+		for i := range c.nodes {
+			if i == len(c.nodes)-1 {
+				if err := c.nodes[0].History().ChangeHistory(t.Context(), enable); !errors.Is(err, kv.ErrUnsupported) || !strings.Contains(err.Error(), `"n3"`) {
+					t.Errorf("enable history before the last upgrade: %v, want an error that names n3", err)
 				}
 			}
-			return fmt.Errorf("members %+v, want level 2 and version %s for %s", c.nodes[0].machine.Members(), Version, c.name(i))
-		})
-	}
-	c.waitLevel(1)
-	if err := c.nodes[0].History().ChangeHistory(t.Context(), enable); err != nil {
-		t.Fatal(err)
-	}
-	c.waitLevel(2)
-	unknown := func(dst []byte) []byte { return append(dst, 250, 0) }
-	if _, err := c.nodes[1].proposeHeader(t.Context(), nil, unknown); !errors.Is(err, kv.ErrUnsupported) {
-		t.Errorf("proposal of an unknown command: %v, want %v", err, kv.ErrUnsupported)
-	}
-	c.close(2)
-	checkOldProgram(c, 2)
-	c.open(2, withLevel(2))
-	c.waitVoters(0, 1, 2)
+			c.waitLevel(1)
+			c.close(i)
+			c.open(i, withLevel(2))
+			c.waitFor(func() error { // until the member list contains the new level
+				for _, m := range c.nodes[0].machine.Members() {
+					if m.ID == c.nodes[i].id && m.Level == 2 && m.Version == Version {
+						return nil
+					}
+				}
+				return fmt.Errorf("members %+v, want level 2 and version %s for %s", c.nodes[0].machine.Members(), Version, c.name(i))
+			})
+		}
+		c.waitLevel(1)
+		if err := c.nodes[0].History().ChangeHistory(t.Context(), enable); err != nil {
+			t.Fatal(err)
+		}
+		c.waitLevel(2)
+		unknown := func(dst []byte) []byte { return append(dst, 250, 0) }
+		if _, err := c.nodes[1].proposeHeader(t.Context(), nil, unknown); !errors.Is(err, kv.ErrUnsupported) {
+			t.Errorf("proposal of an unknown command: %v, want %v", err, kv.ErrUnsupported)
+		}
+		c.close(2)
+		checkOldProgram(c, 2)
+		c.open(2, withLevel(2))
+		c.waitVoters(0, 1, 2)
+	})
 }
 
 // waitLevel waits until all members have applied this cluster level.

@@ -6,28 +6,34 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // testCluster is a cluster with static membership. Its members run in the process of the test and can be closed
 // and opened again.
 type testCluster struct {
 	t     *testing.T
+	net   testNetwork
 	opts  []Option
 	peers map[string]string
 	dirs  []string
 	nodes []*Node
 }
 
+// newTestCluster returns a cluster for a test in virtual time. Its data directories are real, so that the test can damage them.
 func newTestCluster(t *testing.T, size int, opts ...Option) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t, opts: opts, peers: map[string]string{}, nodes: make([]*Node, size)}
+	return newTestClusterOn(t, newVirtualNetwork(0), size, opts...)
+}
+
+func newTestClusterOn(t *testing.T, network testNetwork, size int, opts ...Option) *testCluster {
+	t.Helper()
+	c := &testCluster{t: t, net: network, opts: opts, peers: map[string]string{}, nodes: make([]*Node, size)}
 	for i := range size {
-		c.peers[c.name(i)] = loopback.For(t)
+		c.peers[c.name(i)] = network.newAddr()
 		c.dirs = append(c.dirs, filepath.Join(t.TempDir(), "data"))
 	}
 	t.Cleanup(func() {
@@ -43,10 +49,10 @@ func (c *testCluster) name(i int) string { return fmt.Sprintf("n%d", i+1) }
 func (c *testCluster) options(i int, more ...Option) []Option {
 	name := c.name(i)
 	opts := []Option{
-		Name(name), Peers(c.peers[name], c.peers),
+		Name(name), Peers(c.peers[name], c.peers), withSmallLogFiles,
 		Logger(slog.New(slog.NewTextHandler(testWriter{c.t}, nil)).With("member", name)),
 	}
-	return append(append(opts, c.opts...), more...)
+	return slices.Concat(opts, c.opts, more, []Option{c.net.attach})
 }
 
 // openAll opens all members at the same time and waits until they are ready.

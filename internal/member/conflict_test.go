@@ -74,80 +74,82 @@ func (f *discoveryCluster) conflictCondition(i int) kv.Condition {
 // Three single-member clusters with one name and secret reject writes until two of them are started with Rejoin.
 func TestConflictEndsWithRejoin(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newSeparateStores(t, 3)
-	for i := range f.nodes {
-		f.openMember(i, serveConflict)
-	}
-	for i, n := range f.nodes {
-		f.waitPut(i, false)
-		if err := n.Ready(t.Context()); !errors.Is(err, ErrClusterConflict) || !strings.Contains(kv.NextStep(err), "--rejoin") {
-			t.Errorf("Ready of member %d: %v, next step %q; want ErrClusterConflict and --rejoin", i+1, err, kv.NextStep(err))
+	virtualTime(t, func(t *testing.T) {
+		f := newSeparateStores(t, 3)
+		for i := range f.nodes {
+			f.openMember(i, serveConflict)
 		}
-		if c := f.conflictCondition(i); c.Reason == "" || c.Minor {
-			t.Errorf("condition of member %d: %+v, want a reason and not minor", i+1, c)
-		}
-		if _, err := n.Grant(t.Context(), kv.Grant{TTL: time.Minute}); !errors.Is(err, ErrClusterConflict) {
-			t.Errorf("grant on member %d: %v, want ErrClusterConflict", i+1, err)
-		}
-		if _, err := n.Get(t.Context(), n.Name(), kv.Strong); err != nil {
-			t.Errorf("read on member %d: %v", i+1, err)
-		}
-	}
-	f.close(1)
-	f.close(2)
-	var group sync.WaitGroup
-	for i := 1; i < 3; i++ {
-		group.Go(func() {
-			var err error
-			if f.nodes[i], err = f.tryOpen(t.Context(), i, Rejoin()); err != nil {
-				t.Errorf("open member %d: %v", i+1, err)
+		for i, n := range f.nodes {
+			f.waitPut(i, false)
+			if err := n.Ready(t.Context()); !errors.Is(err, ErrClusterConflict) || !strings.Contains(kv.NextStep(err), "--rejoin") {
+				t.Errorf("Ready of member %d: %v, next step %q; want ErrClusterConflict and --rejoin", i+1, err, kv.NextStep(err))
 			}
-		})
-	}
-	group.Wait()
-	if t.Failed() {
-		t.FailNow()
-	}
-	for i := range f.nodes {
-		f.waitPut(i, true)
-		if _, err := f.nodes[i].Get(t.Context(), "n1", kv.Strong); err != nil {
-			t.Errorf("member %d does not have the data of the selected member: %v", i+1, err)
+			if c := f.conflictCondition(i); c.Reason == "" || c.Minor {
+				t.Errorf("condition of member %d: %+v, want a reason and not minor", i+1, c)
+			}
+			if _, err := n.Grant(t.Context(), kv.Grant{TTL: time.Minute}); !errors.Is(err, ErrClusterConflict) {
+				t.Errorf("grant on member %d: %v, want ErrClusterConflict", i+1, err)
+			}
+			if _, err := n.Get(t.Context(), n.Name(), kv.Strong); err != nil {
+				t.Errorf("read on member %d: %v", i+1, err)
+			}
 		}
-	}
-	if c := f.conflictCondition(0); c.Reason != "" {
-		t.Errorf("condition after the conflict: %+v", c)
-	}
+		f.close(1)
+		f.close(2)
+		var group sync.WaitGroup
+		for i := 1; i < 3; i++ {
+			group.Go(func() {
+				var err error
+				if f.nodes[i], err = f.tryOpen(t.Context(), i, Rejoin()); err != nil {
+					t.Errorf("open member %d: %v", i+1, err)
+				}
+			})
+		}
+		group.Wait()
+		if t.Failed() {
+			t.FailNow()
+		}
+		for i := range f.nodes {
+			f.waitPut(i, true)
+			if _, err := f.nodes[i].Get(t.Context(), "n1", kv.Strong); err != nil {
+				t.Errorf("member %d does not have the data of the selected member: %v", i+1, err)
+			}
+		}
+		if c := f.conflictCondition(0); c.Reason != "" {
+			t.Errorf("condition after the conflict: %+v", c)
+		}
+	})
 }
 
 // Open returns the conflict, also when it is called again, until the program selects the data.
 func TestConflictEndsWithKeepData(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newSeparateStores(t, 2)
-	f.openMember(0, serveConflict)
-	if n, err := f.tryOpen(t.Context(), 1); err == nil { // a busy machine has not found the other member in time
-		f.nodes[1] = n
+	virtualTime(t, func(t *testing.T) {
+		f := newSeparateStores(t, 2)
+		f.openMember(0, serveConflict)
+		if n, err := f.tryOpen(t.Context(), 1); err == nil { // it has not found the other member yet
+			f.nodes[1] = n
+			f.waitPut(1, false)
+			f.close(1)
+		}
+		if _, err := f.tryOpen(t.Context(), 1); !errors.Is(err, ErrClusterConflict) {
+			t.Fatalf("open a second cluster again: %v, want ErrClusterConflict", err)
+		}
+		f.waitPut(0, false)
+		f.close(0)
+		if _, err := f.tryOpen(t.Context(), 0); !errors.Is(err, ErrClusterConflict) {
+			t.Fatalf("open while the other member is stopped: %v, want ErrClusterConflict", err)
+		}
+		f.openMember(0, keepData)
+		f.waitPut(0, true)
+		f.openMember(1, serveConflict)
 		f.waitPut(1, false)
+		f.waitPut(0, true)
 		f.close(1)
-	}
-	if _, err := f.tryOpen(t.Context(), 1); !errors.Is(err, ErrClusterConflict) {
-		t.Fatalf("open a second cluster again: %v, want ErrClusterConflict", err)
-	}
-	f.waitPut(0, false)
-	f.close(0)
-	if _, err := f.tryOpen(t.Context(), 0); !errors.Is(err, ErrClusterConflict) {
-		t.Fatalf("open while the other member is stopped: %v, want ErrClusterConflict", err)
-	}
-	f.openMember(0, keepData)
-	f.waitPut(0, true)
-	f.openMember(1, serveConflict)
-	f.waitPut(1, false)
-	f.waitPut(0, true)
-	f.close(1)
-	f.openMember(1, keepData)
-	f.waitPut(0, false)
-	f.waitPut(1, false)
+		f.openMember(1, keepData)
+		f.waitPut(0, false)
+		f.waitPut(1, false)
+	})
 }
 
 // newConflictWithThreeVoters returns a cluster of the members 0 to 2, whose first member has found the single member 3.
@@ -178,173 +180,179 @@ func newConflictWithThreeVoters(t *testing.T) *discoveryCluster {
 // A process on a copy of the data has responded once, and has expired.
 func TestEndedCopyIsForgotten(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 2, 2)
-	f.open(0, 1)
-	n := f.nodes[0]
-	cluster := uint64(n.machine.Cluster())
-	n.conflicts.change(func() {
-		n.conflicts.others[cluster] = foreignCluster{&bootstrap.DuplicateCluster{Cluster: cluster, Other: cluster}, time.Now().Add(-time.Hour)}
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 2, 2)
+		f.open(0, 1)
+		n := f.nodes[0]
+		cluster := uint64(n.machine.Cluster())
+		n.conflicts.change(func() {
+			n.conflicts.others[cluster] = foreignCluster{&bootstrap.DuplicateCluster{Cluster: cluster, Other: cluster}, time.Now().Add(-time.Hour)}
+		})
+		if c := f.conflictCondition(0); c.Reason != "" {
+			t.Fatalf("the conflict has not ended: %+v", c)
+		}
+		if err := f.nodes[1].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		f.waitMembers(0, hasVoters(1))
+		if err := n.conflictError(); err != nil {
+			t.Errorf("the last voter rejects writes: %v", err)
+		}
 	})
-	if c := f.conflictCondition(0); c.Reason != "" {
-		t.Fatalf("the conflict has not ended: %+v", c)
-	}
-	if err := f.nodes[1].Leave(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	f.waitMembers(0, hasVoters(1))
-	if err := n.conflictError(); err != nil {
-		t.Errorf("the last voter rejects writes: %v", err)
-	}
 }
 
 // The other cluster is stopped. A month later, two of the three voters leave.
 func TestEndedConflictDoesNotStopLastVoter(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newConflictWithThreeVoters(t)
-	f.close(3)
-	c := &f.nodes[0].conflicts
-	for f.conflictCondition(0).Reason != "" { // a last response of the other cluster can still arrive
-		c.change(func() {
-			for id, d := range c.others {
-				d.seen = d.seen.Add(-30 * 24 * time.Hour)
-				c.others[id] = d
-			}
-		})
-	}
-	for _, i := range []int{2, 1} {
-		if err := f.nodes[i].Leave(t.Context()); err != nil {
-			t.Fatal(err)
+	virtualTime(t, func(t *testing.T) {
+		f := newConflictWithThreeVoters(t)
+		f.close(3)
+		c := &f.nodes[0].conflicts
+		for f.conflictCondition(0).Reason != "" { // a last response of the other cluster can still arrive
+			c.change(func() {
+				for id, d := range c.others {
+					d.seen = d.seen.Add(-30 * 24 * time.Hour)
+					c.others[id] = d
+				}
+			})
 		}
-		f.close(i)
-	}
-	f.waitMembers(0, hasVoters(1))
-	if err := f.nodes[0].conflictError(); err != nil {
-		t.Fatalf("the last voter rejects writes: %v", err)
-	}
-	f.close(0)
-	f.size = 3
-	f.openMember(0, serveConflict)
-	f.waitPut(0, true)
+		for _, i := range []int{2, 1} {
+			if err := f.nodes[i].Leave(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			f.close(i)
+		}
+		f.waitMembers(0, hasVoters(1))
+		if err := f.nodes[0].conflictError(); err != nil {
+			t.Fatalf("the last voter rejects writes: %v", err)
+		}
+		f.close(0)
+		f.size = 3
+		f.openMember(0, serveConflict)
+		f.waitPut(0, true)
+	})
 }
 
 // A cluster with several voters continues to accept writes, and reports the other cluster.
 func TestConflictWithSeveralVoters(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newConflictWithThreeVoters(t)
-	deadline := time.Now().Add(time.Minute)
-	if c := f.conflictCondition(0); c.Reason == "" || !c.Minor {
-		t.Errorf("condition of a member with two other voters: %+v, want a minor condition with a reason", c)
-	}
-
-	// With Rejoin, the three voters discard their data and join the single member.
-	for i := range 3 {
-		for !f.nodes[i].savedMemberFile().DataMismatch {
-			if time.Now().After(deadline) {
-				t.Fatalf("member %d has not recorded the conflict", i+1)
-			}
-			time.Sleep(10 * time.Millisecond)
+	virtualTime(t, func(t *testing.T) {
+		f := newConflictWithThreeVoters(t)
+		deadline := time.Now().Add(time.Minute)
+		if c := f.conflictCondition(0); c.Reason == "" || !c.Minor {
+			t.Errorf("condition of a member with two other voters: %+v, want a minor condition with a reason", c)
 		}
-	}
-	for i := range 3 {
-		f.close(i)
-	}
-	var group sync.WaitGroup
-	for i := range 3 {
-		group.Go(func() {
-			var err error
-			if f.nodes[i], err = f.tryOpen(t.Context(), i, Rejoin()); err == nil {
-				f.waitPut(i, true)
-				_, err = f.nodes[i].Get(t.Context(), "n4", kv.Strong)
+
+		// With Rejoin, the three voters discard their data and join the single member.
+		for i := range 3 {
+			for !f.nodes[i].savedMemberFile().DataMismatch {
+				if time.Now().After(deadline) {
+					t.Fatalf("member %d has not recorded the conflict", i+1)
+				}
+				time.Sleep(10 * time.Millisecond)
 			}
-			if err != nil {
-				t.Errorf("member %d does not have the data of the selected member: %v", i+1, err)
-			}
-		})
-	}
-	group.Wait()
+		}
+		for i := range 3 {
+			f.close(i)
+		}
+		var group sync.WaitGroup
+		for i := range 3 {
+			group.Go(func() {
+				var err error
+				if f.nodes[i], err = f.tryOpen(t.Context(), i, Rejoin()); err == nil {
+					f.waitPut(i, true)
+					_, err = f.nodes[i].Get(t.Context(), "n4", kv.Strong)
+				}
+				if err != nil {
+					t.Errorf("member %d does not have the data of the selected member: %v", i+1, err)
+				}
+			})
+		}
+		group.Wait()
+	})
 }
 
 // A store that was recovered from one member of a cluster accepts writes, although another member without a
 // majority still runs.
 func TestNoConflictWithMinority(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newSeparateStores(t, 4)
-	for i := range 3 {
-		f.removeData(i)
-	}
-	all := f.addrs
-	f.size, f.addrs = 3, append(all[:3:3], all[0])
-	f.open(0, 1, 2)
-	f.close(1)
-	f.close(2)
-	deadline := time.Now().Add(time.Minute)
-	for !f.nodes[0].replica.Status().Leaderless {
-		if time.Now().After(deadline) {
-			t.Fatal("a member without a majority still has a leader")
+	virtualTime(t, func(t *testing.T) {
+		f := newSeparateStores(t, 4)
+		for i := range 3 {
+			f.removeData(i)
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	f.size, f.addrs = 1, all
-	f.openMember(3)
-	f.waitPut(3, true)
+		all := f.addrs
+		f.size, f.addrs = 3, append(all[:3:3], all[0])
+		f.open(0, 1, 2)
+		f.close(1)
+		f.close(2)
+		deadline := time.Now().Add(time.Minute)
+		for !f.nodes[0].replica.Status().Leaderless {
+			if time.Now().After(deadline) {
+				t.Fatal("a member without a majority still has a leader")
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		f.size, f.addrs = 1, all
+		f.openMember(3)
+		f.waitPut(3, true)
+	})
 }
 
 // Processes that cannot have other data of this cluster do not stop a healthy store.
 func TestNoConflict(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newSeparateStores(t, 4)
-	f.openMember(0)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
+	virtualTime(t, func(t *testing.T) {
+		f := newSeparateStores(t, 4)
+		f.openMember(0)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
 
-	// A cluster with the same name, but another secret.
-	own := f.secret
-	f.secret = secret.New()
-	f.removeData(1)
-	f.openMember(1, func(c *Config) { c.Cluster.ListenFirst = -1 })
-	f.secret = own
+		// A cluster with the same name, but another secret.
+		own := f.secret
+		f.secret = secret.New()
+		f.removeData(1)
+		f.openMember(1, func(c *Config) { c.Cluster.ListenFirst = -1 })
+		f.secret = own
 
-	// A process that has no data yet, and joins.
-	f.removeData(2)
-	f.openMember(2)
+		// A process that has no data yet, and joins.
+		f.removeData(2)
+		f.openMember(2)
 
-	// Announcements of a cluster that was stopped.
-	stopped := f.nodes[0].discovery.Self()
-	stopped.ID, stopped.ClusterID, stopped.PeerAddrs = 99, 99, []string{f.addrs[3]}
-	f.nodes[0].discovery.ProcessFound(discovery.Process{Announcement: stopped})
-	copied := f.nodes[0].discovery.Self()
-	copied.Incarnation++
-	copied.PeerAddrs = []string{f.addrs[3]}
-	f.nodes[0].checkCopy(copied)
+		// Announcements of a cluster that was stopped.
+		stopped := f.nodes[0].discovery.Self()
+		stopped.ID, stopped.ClusterID, stopped.PeerAddrs = 99, 99, []string{f.addrs[3]}
+		f.nodes[0].discovery.ProcessFound(discovery.Process{Announcement: stopped})
+		copied := f.nodes[0].discovery.Self()
+		copied.Incarnation++
+		copied.PeerAddrs = []string{f.addrs[3]}
+		f.nodes[0].checkCopy(copied)
 
-	if err := f.nodes[0].Ready(ctx); err != nil {
-		t.Error(err)
-	}
-	f.waitPut(0, true)
-	f.waitPut(1, true)
-	if c := f.conflictCondition(0); c.Reason != "" {
-		t.Errorf("condition without another cluster: %+v", c)
-	}
+		if err := f.nodes[0].Ready(ctx); err != nil {
+			t.Error(err)
+		}
+		f.waitPut(0, true)
+		f.waitPut(1, true)
+		if c := f.conflictCondition(0); c.Reason != "" {
+			t.Errorf("condition without another cluster: %+v", c)
+		}
+	})
 }
 
 // Two processes on copies of one data directory reject writes.
 func TestConflictWithCopy(t *testing.T) {
-	t.Parallel()
-	f := newSeparateStores(t, 2)
-	f.removeData(1)
-	if err := os.CopyFS(f.dirs[1], os.DirFS(f.dirs[0])); err != nil {
-		t.Fatal(err)
-	}
-	f.openMember(1, serveConflict) // the copy starts only while the original is down
-	f.openMember(0, serveConflict)
-	f.waitPut(0, false)
-	f.waitPut(1, false)
-	if c := f.conflictCondition(0); !strings.Contains(c.Reason, "copy of this data directory") {
-		t.Errorf("condition %+v does not name the copy", c)
-	}
+	virtualTime(t, func(t *testing.T) {
+		f := newSeparateStores(t, 2)
+		f.removeData(1)
+		if err := os.CopyFS(f.dirs[1], os.DirFS(f.dirs[0])); err != nil {
+			t.Fatal(err)
+		}
+		f.openMember(1, serveConflict) // the copy starts only while the original is down
+		f.openMember(0, serveConflict)
+		f.waitPut(0, false)
+		f.waitPut(1, false)
+		if c := f.conflictCondition(0); !strings.Contains(c.Reason, "copy of this data directory") {
+			t.Errorf("condition %+v does not name the copy", c)
+		}
+	})
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -56,55 +55,57 @@ func (f *discoveryCluster) waitConflict(i int, want string) {
 
 func TestRehearsalLeavesOriginalWritable(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newTwoSites(t)
-	f.waitPut(0, true)
-	f.openMember(3, serveConflict)
-	f.waitPut(3, false)
-	for i := range 3 {
-		f.waitConflict(i, "a recovered copy")
-		f.waitPut(i, true)
-	}
-	if o := overviewOf(t, f.nodes[0]); o.Leader == f.nodes[3].id || o.Members[3].Report != nil {
-		t.Errorf("the overview of the original contains the report of the recovered member: %+v", o)
-	}
-	f.close(3)
-	f.openMember(3, Rejoin(), noSeeds)
-	f.waitPut(3, true)
-	f.waitConflict(0, "")
+	virtualTime(t, func(t *testing.T) {
+		f := newTwoSites(t)
+		f.waitPut(0, true)
+		f.openMember(3, serveConflict)
+		f.waitPut(3, false)
+		for i := range 3 {
+			f.waitConflict(i, "a recovered copy")
+			f.waitPut(i, true)
+		}
+		if o := overviewOf(t, f.nodes[0]); o.Leader == f.nodes[3].id || o.Members[3].Report != nil {
+			t.Errorf("the overview of the original contains the report of the recovered member: %+v", o)
+		}
+		f.close(3)
+		f.openMember(3, Rejoin(), noSeeds)
+		f.waitPut(3, true)
+		f.waitConflict(0, "")
+	})
 }
 
 // Each side has removed the other one, and no seed address leads to the other side.
 func TestHistoriesConflictUntilOperatorDecides(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newTwoSites(t)
-	members := f.nodes[0].machine.Members()
-	learner := members[slices.IndexFunc(members, func(m kv.Member) bool { return m.Learner })]
-	eventually(t, func() error {
-		if err := f.nodes[0].RemoveMember(t.Context(), learner.ID); !errors.Is(err, kv.ErrMemberNotFound) {
-			return err
+	virtualTime(t, func(t *testing.T) {
+		f := newTwoSites(t)
+		members := f.nodes[0].machine.Members()
+		learner := members[slices.IndexFunc(members, func(m kv.Member) bool { return m.Learner })]
+		eventually(t, func() error {
+			if err := f.nodes[0].RemoveMember(t.Context(), learner.ID); !errors.Is(err, kv.ErrMemberNotFound) {
+				return err
+			}
+			return nil
+		})
+		f.openMember(3, serveConflict, noSeeds)
+		f.waitPut(3, false)
+		for i := range 3 {
+			f.waitConflict(i, "a recovered copy")
 		}
-		return nil
+		for i := range 4 {
+			f.close(i)
+		}
+		f.openMember(3, serveConflict, noSeeds)
+		f.waitPut(3, false)
+		f.close(3)
+		f.openMember(3, keepData, noSeeds)
+		f.waitPut(3, true)
+		f.openMember(0, Rejoin(), noSeeds)
+		f.waitPut(0, true)
+		if got := len(f.nodes[0].histories.Recoveries()); got != 1 {
+			t.Errorf("the member that has joined the recovered cluster knows %d recoveries, want 1", got)
+		}
 	})
-	f.openMember(3, serveConflict, noSeeds)
-	f.waitPut(3, false)
-	for i := range 3 {
-		f.waitConflict(i, "a recovered copy")
-	}
-	for i := range 4 {
-		f.close(i)
-	}
-	f.openMember(3, serveConflict, noSeeds)
-	f.waitPut(3, false)
-	f.close(3)
-	f.openMember(3, keepData, noSeeds)
-	f.waitPut(3, true)
-	f.openMember(0, Rejoin(), noSeeds)
-	f.waitPut(0, true)
-	if got := len(f.nodes[0].histories.Recoveries()); got != 1 {
-		t.Errorf("the member that has joined the recovered cluster knows %d recoveries, want 1", got)
-	}
 }
 
 // A voter that reaches only the recovered member cannot know whether its own cluster still has a majority.
@@ -125,37 +126,38 @@ func TestLoneVoterKeepsDataUntilOperatorDecides(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := newTwoSites(t)
-			for i := range 3 {
-				f.close(i)
-			}
-			f.openMember(3)
-			f.openMember(0)
-			f.waitConflict(0, "a recovered copy")
-			f.waitConflict(3, "from before the recovery")
-			select {
-			case <-f.nodes[0].done:
-				t.Fatalf("the old voter has stopped: %v", f.nodes[0].Err())
-			case <-time.After(8 * f.nodes[0].cfg.ElectionTimeout):
-			}
-			f.waitPut(3, true)
-			for _, i := range []int{0, 3} {
-				if next := f.conflictCondition(i).Next; !strings.Contains(next, "recovered data, stop all old members, rename") {
-					t.Errorf("next step of member %d: %q, want the choice between the histories", i+1, next)
+			virtualTime(t, func(t *testing.T) {
+				f := newTwoSites(t)
+				for i := range 3 {
+					f.close(i)
 				}
-			}
-			eventually(t, func() error {
-				if f.conflictCondition(0).Minor {
-					return errors.New("the conflict of the member without a leader is minor")
+				f.openMember(3)
+				f.openMember(0)
+				f.waitConflict(0, "a recovered copy")
+				f.waitConflict(3, "from before the recovery")
+				select {
+				case <-f.nodes[0].done:
+					t.Fatalf("the old voter has stopped: %v", f.nodes[0].Err())
+				case <-time.After(8 * f.nodes[0].cfg.ElectionTimeout):
 				}
-				return nil
+				f.waitPut(3, true)
+				for _, i := range []int{0, 3} {
+					if next := f.conflictCondition(i).Next; !strings.Contains(next, "recovered data, stop all old members, rename") {
+						t.Errorf("next step of member %d: %q, want the choice between the histories", i+1, next)
+					}
+				}
+				eventually(t, func() error {
+					if f.conflictCondition(0).Minor {
+						return errors.New("the conflict of the member without a leader is minor")
+					}
+					return nil
+				})
+				decide(f)
+				for _, i := range []int{0, 3} {
+					f.waitPut(i, true)
+					f.waitConflict(i, "")
+				}
 			})
-			decide(f)
-			for _, i := range []int{0, 3} {
-				f.waitPut(i, true)
-				f.waitConflict(i, "")
-			}
 		})
 	}
 }
@@ -173,30 +175,31 @@ func TestRejoinFromBeforeConflictIsExplained(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := prepare(t)
-			i := len(f.nodes) - 1
-			for range 2 {
-				f.openMember(i, serveConflict, Rejoin())
-				f.waitPut(i, false)
-				_, err := f.nodes[i].Put(t.Context(), "k", "v")
-				for _, next := range []string{kv.NextStep(err), f.conflictCondition(i).Next} {
-					if !strings.Contains(next, "restart it without --rejoin") {
-						t.Fatalf("next step %q, want a restart without --rejoin", next)
+			virtualTime(t, func(t *testing.T) {
+				f := prepare(t)
+				i := len(f.nodes) - 1
+				for range 2 {
+					f.openMember(i, serveConflict, Rejoin())
+					f.waitPut(i, false)
+					_, err := f.nodes[i].Put(t.Context(), "k", "v")
+					for _, next := range []string{kv.NextStep(err), f.conflictCondition(i).Next} {
+						if !strings.Contains(next, "restart it without --rejoin") {
+							t.Fatalf("next step %q, want a restart without --rejoin", next)
+						}
 					}
+					f.close(i)
 				}
+				f.openMember(i, serveConflict)
+				eventually(t, func() error {
+					if n := f.nodes[i]; !n.savedMemberFile().DataMismatch && !isDiscardable(n.cfg.Dir) {
+						return errors.New("the member has not saved the conflict")
+					}
+					return nil
+				})
 				f.close(i)
-			}
-			f.openMember(i, serveConflict)
-			eventually(t, func() error {
-				if n := f.nodes[i]; !n.savedMemberFile().DataMismatch && !isDiscardable(n.cfg.Dir) {
-					return errors.New("the member has not saved the conflict")
-				}
-				return nil
+				f.openMember(i, Rejoin())
+				f.waitPut(i, true)
 			})
-			f.close(i)
-			f.openMember(i, Rejoin())
-			f.waitPut(i, true)
 		})
 	}
 }
@@ -204,22 +207,23 @@ func TestRejoinFromBeforeConflictIsExplained(t *testing.T) {
 func TestNewAddressesWithoutSeeds(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	for name, move := range map[string]func(t *testing.T, addrs []string){
-		"two of three move": func(t *testing.T, addrs []string) { addrs[0], addrs[1] = loopback.For(t), loopback.For(t) },
-		"two are exchanged": func(_ *testing.T, addrs []string) { addrs[0], addrs[1] = addrs[1], addrs[0] },
+	for name, move := range map[string]func(n testNetwork, addrs []string){
+		"two of three move": func(n testNetwork, addrs []string) { addrs[0], addrs[1] = n.newAddr(), n.newAddr() },
+		"two are exchanged": func(_ testNetwork, addrs []string) { addrs[0], addrs[1] = addrs[1], addrs[0] },
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := newDiscoveryCluster(t, 3, 3)
-			f.open(0, 1, 2)
-			for i := range 3 {
-				f.close(i)
-			}
-			move(t, f.addrs)
-			for i := range 3 {
-				f.openMember(i, noSeeds)
-			}
-			f.waitCurrentAddrs()
+			virtualTime(t, func(t *testing.T) {
+				f := newDiscoveryCluster(t, 3, 3)
+				f.open(0, 1, 2)
+				for i := range 3 {
+					f.close(i)
+				}
+				move(f.net, f.addrs)
+				for i := range 3 {
+					f.openMember(i, noSeeds)
+				}
+				f.waitCurrentAddrs()
+			})
 		})
 	}
 }
@@ -227,19 +231,20 @@ func TestNewAddressesWithoutSeeds(t *testing.T) {
 // With seeds, the members are connected again before they have announced their addresses to each other.
 func TestAddressesMoveInARing(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	const size = 4
-	f := newDiscoveryCluster(t, size, 3)
-	f.open(0, 1, 2)
-	f.open(3)
-	for range 3 {
-		for i := range size {
-			f.close(i)
+	virtualTime(t, func(t *testing.T) {
+		const size = 4
+		f := newDiscoveryCluster(t, size, 3)
+		f.open(0, 1, 2)
+		f.open(3)
+		for range 3 {
+			for i := range size {
+				f.close(i)
+			}
+			f.addrs = append(f.addrs[1:], f.addrs[0])
+			f.open(0, 1, 2, 3)
+			f.waitCurrentAddrs()
 		}
-		f.addrs = append(f.addrs[1:], f.addrs[0])
-		f.open(0, 1, 2, 3)
-		f.waitCurrentAddrs()
-	}
+	})
 }
 
 func (f *discoveryCluster) waitCurrentAddrs() {
@@ -257,87 +262,90 @@ func (f *discoveryCluster) waitCurrentAddrs() {
 // No member can connect to the third one, but it can connect to them.
 func TestCutOffMemberReportsToleranceOfLeader(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 3, 3)
-	f.open(0, 1, 2)
-	for i := range 3 {
-		f.close(i)
-	}
-	for i := range 3 {
-		f.openMember(i, func(c *Config) {
-			c.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-				if addr == f.addrs[2] {
-					return nil, errors.New("blocked")
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 3, 3)
+		f.open(0, 1, 2)
+		for i := range 3 {
+			f.close(i)
+		}
+		for i := range 3 {
+			f.openMember(i, func(c *Config) {
+				c.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+					if addr == f.addrs[2] {
+						return nil, errors.New("blocked")
+					}
+					return f.net.dial(ctx, addr)
 				}
-				return dialAddr(ctx, addr)
+			})
+		}
+		eventually(t, func() error {
+			o := overviewOf(t, f.nodes[2])
+			const want = "2 of 3 voters, survives 0 failures: n3 has a link to the leader that loses large packets or works in one direction"
+			if got := o.Health().Summary; got != want {
+				return fmt.Errorf("summary %q, want %q", got, want)
 			}
+			if leader := max(f.nodes[0].Figures().Members.Tolerance, f.nodes[1].Figures().Members.Tolerance); leader != 0 {
+				return fmt.Errorf("tolerance of the leader: %d, want 0", leader)
+			}
+			return nil
 		})
-	}
-	eventually(t, func() error {
-		o := overviewOf(t, f.nodes[2])
-		const want = "2 of 3 voters, survives 0 failures: n3 has a link to the leader that loses large packets or works in one direction"
-		if got := o.Health().Summary; got != want {
-			return fmt.Errorf("summary %q, want %q", got, want)
-		}
-		if leader := max(f.nodes[0].Figures().Members.Tolerance, f.nodes[1].Figures().Members.Tolerance); leader != 0 {
-			return fmt.Errorf("tolerance of the leader: %d, want 0", leader)
-		}
-		return nil
 	})
 }
 
 // The leader cannot connect to the new member, so the member receives no data.
 func TestMemberWithoutDataIsUnavailable(t *testing.T) {
-	t.Parallel()
-	f := newDiscoveryCluster(t, 2, 1)
-	f.openMember(0, func(c *Config) {
-		c.Cluster.ListenFirst = -1
-		c.Hooks.Dial = func(context.Context, string) (net.Conn, error) { return nil, errors.New("blocked") }
-	})
-	f.waitPut(0, true)
-	f.openMember(1, Rejoin())
-	if _, err := f.nodes[1].Get(t.Context(), "k", kv.Eventual); kv.CodeOf(err) != kv.Unavailable {
-		t.Errorf("eventual read: %v, want the code Unavailable", err)
-	}
-	eventually(t, func() error {
-		o := overviewOf(t, f.nodes[1])
-		if h := o.Health(); h.Up != 1 || !slices.Contains(h.Notes, "n2 is waiting for the data from the leader") {
-			return fmt.Errorf("health %+v, want one voter and a note about the copy", h)
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 2, 1)
+		f.openMember(0, func(c *Config) {
+			c.Cluster.ListenFirst = -1
+			c.Hooks.Dial = func(context.Context, string) (net.Conn, error) { return nil, errors.New("blocked") }
+		})
+		f.waitPut(0, true)
+		f.openMember(1, Rejoin())
+		if _, err := f.nodes[1].Get(t.Context(), "k", kv.Eventual); kv.CodeOf(err) != kv.Unavailable {
+			t.Errorf("eventual read: %v, want the code Unavailable", err)
 		}
-		return nil
+		eventually(t, func() error {
+			o := overviewOf(t, f.nodes[1])
+			if h := o.Health(); h.Up != 1 || !slices.Contains(h.Notes, "n2 is waiting for the data from the leader") {
+				return fmt.Errorf("health %+v, want one voter and a note about the copy", h)
+			}
+			return nil
+		})
 	})
 }
 
 func TestFullLearnerStopsOnlyItself(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 4, 3)
-	f.open(0, 1, 2)
-	var heap atomic.Int64
-	f.openMember(3, MemoryLimit(memlimit.Min), withHeap(heap.Load))
-	f.waitPut(3, true)
-	learner := f.nodes[3]
-	heap.Store(memlimit.Min)
-	eventually(t, func() error {
-		if !slices.ContainsFunc(learner.Conditions(), func(c kv.Condition) bool { return c.Name == "memory" && c.Reason != "" && !c.Minor }) {
-			return errors.New("the full learner is ready")
-		}
-		return nil
-	})
-	succeeds[emptyResponse](t)(f.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{Member: learner.id, Full: true}}))
-	checkErr(t, "admit a write on a voter", f.nodes[0].memory.Admit(t.Context(), 1), nil)
-	eventually(t, func() error {
-		if err := f.nodes[0].PromoteMember(t.Context(), learner.id); err == nil || !strings.Contains(err.Error(), "memory limit") {
-			return fmt.Errorf("promote the full learner: %v, want an error about its memory limit", err)
-		}
-		return nil
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 4, 3)
+		f.open(0, 1, 2)
+		var heap atomic.Int64
+		f.openMember(3, MemoryLimit(memlimit.Min), withHeap(heap.Load))
+		f.waitPut(3, true)
+		learner := f.nodes[3]
+		heap.Store(memlimit.Min)
+		eventually(t, func() error {
+			if !slices.ContainsFunc(learner.Conditions(), func(c kv.Condition) bool { return c.Name == "memory" && c.Reason != "" && !c.Minor }) {
+				return errors.New("the full learner is ready")
+			}
+			return nil
+		})
+		succeeds[emptyResponse](t)(f.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{Member: learner.id, Full: true}}))
+		checkErr(t, "admit a write on a voter", f.nodes[0].memory.Admit(t.Context(), 1), nil)
+		eventually(t, func() error {
+			if err := f.nodes[0].PromoteMember(t.Context(), learner.id); err == nil || !strings.Contains(err.Error(), "memory limit") {
+				return fmt.Errorf("promote the full learner: %v, want an error about its memory limit", err)
+			}
+			return nil
+		})
 	})
 }
 
 func TestAskPeer(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	f := newDiscoveryCluster(t, 2, 1)
+	f := newRealDiscoveryCluster(t, 2, 1)
 	f.open(0)
 	own, id := ClusterConfig{Name: "test", Secret: f.secret}, f.nodes[0].machine.Cluster()
 	for name, test := range map[string]struct {
@@ -363,68 +371,70 @@ func TestAskPeer(t *testing.T) {
 // A decision covers only the members that were known and silent when the operator made it.
 func TestKeepDataDecidesOnlyKnownConflict(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newTwoSites(t)
-	stopAll := func() {
-		for i := range 4 {
-			f.close(i)
-		}
-	}
-	staysRejected := func(when string) {
-		t.Helper()
-		for range 4 {
-			if _, err := f.nodes[3].Put(t.Context(), "k", "v"); !errors.Is(err, ErrClusterConflict) {
-				t.Fatalf("put %s: %v, want ErrClusterConflict", when, err)
+	virtualTime(t, func(t *testing.T) {
+		f := newTwoSites(t)
+		stopAll := func() {
+			for i := range 4 {
+				f.close(i)
 			}
-			time.Sleep(f.nodes[3].cfg.ElectionTimeout)
 		}
-	}
-	f.openMember(3, serveConflict)
-	f.waitPut(3, false)
-	f.close(3)
-	f.openMember(3, keepData)
-	staysRejected("beside the running original")
-	stopAll()
-	f.openMember(3, keepData)
-	staysRejected("with a forgotten setting")
-	if next := f.conflictCondition(3).Next; !strings.Contains(next, "restart it without --keep-data") {
-		t.Errorf("next step %q, want a restart without --keep-data", next)
-	}
-	f.close(3)
-	f.openMember(3, serveConflict)
-	f.close(3)
-	f.openMember(3, keepData)
-	f.waitPut(3, true)
-	f.open(0, 1, 2)
-	f.waitPut(3, false)
+		staysRejected := func(when string) {
+			t.Helper()
+			for range 4 {
+				if _, err := f.nodes[3].Put(t.Context(), "k", "v"); !errors.Is(err, ErrClusterConflict) {
+					t.Fatalf("put %s: %v, want ErrClusterConflict", when, err)
+				}
+				time.Sleep(f.nodes[3].cfg.ElectionTimeout)
+			}
+		}
+		f.openMember(3, serveConflict)
+		f.waitPut(3, false)
+		f.close(3)
+		f.openMember(3, keepData)
+		staysRejected("beside the running original")
+		stopAll()
+		f.openMember(3, keepData)
+		staysRejected("with a forgotten setting")
+		if next := f.conflictCondition(3).Next; !strings.Contains(next, "restart it without --keep-data") {
+			t.Errorf("next step %q, want a restart without --keep-data", next)
+		}
+		f.close(3)
+		f.openMember(3, serveConflict)
+		f.close(3)
+		f.openMember(3, keepData)
+		f.waitPut(3, true)
+		f.open(0, 1, 2)
+		f.waitPut(3, false)
+	})
 }
 
 func TestSalvagedMemberIsRecoveredHistory(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 3, 1)
-	f.open(0)
-	f.open(1)
-	f.waitPut(1, true)
-	f.close(1)
-	f.close(0)
-	succeeds[backup.Salvaged](t)(backup.Salvage(f.dirs[1]))
-	f.openMember(1)
-	f.openMember(2, Rejoin())
-	f.waitPut(2, true)
-	f.openMember(0, serveConflict)
-	f.waitConflict(0, "found")
-	if c := f.conflictCondition(0); !strings.Contains(c.Reason, "found a recovered copy") {
-		t.Fatalf("conflict of the original: %q, want only a recovered copy", c.Reason)
-	}
-	f.waitPut(1, false)
-	f.waitPut(2, false)
-	f.close(1)
-	f.close(2)
-	f.waitPut(0, true)
-	f.openMember(1, Rejoin(), noSeeds)
-	f.waitPut(1, true)
-	f.waitConflict(0, "")
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 3, 1)
+		f.open(0)
+		f.open(1)
+		f.waitPut(1, true)
+		f.close(1)
+		f.close(0)
+		succeeds[backup.Salvaged](t)(backup.Salvage(f.dirs[1]))
+		f.openMember(1)
+		f.openMember(2, Rejoin())
+		f.waitPut(2, true)
+		f.openMember(0, serveConflict)
+		f.waitConflict(0, "found")
+		if c := f.conflictCondition(0); !strings.Contains(c.Reason, "found a recovered copy") {
+			t.Fatalf("conflict of the original: %q, want only a recovered copy", c.Reason)
+		}
+		f.waitPut(1, false)
+		f.waitPut(2, false)
+		f.close(1)
+		f.close(2)
+		f.waitPut(0, true)
+		f.openMember(1, Rejoin(), noSeeds)
+		f.waitPut(1, true)
+		f.waitConflict(0, "")
+	})
 }
 
 func isDiscardable(dir string) bool {
@@ -434,27 +444,28 @@ func isDiscardable(dir string) bool {
 
 func TestIntroductionFromOtherHistoryIsIgnored(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 2, 2)
-	f.open(0, 1)
-	n, removed := f.nodes[0], f.nodes[1].id
-	if err := f.nodes[1].Leave(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	f.waitMembers(0, hasVoters(1))
-	for _, test := range []struct {
-		name string
-		from introduction
-		want bool
-	}{
-		{"other cluster", introduction{Cluster: n.machine.Cluster() + 1, Member: 1, Removed: []kv.MemberID{removed}}, false},
-		{"lacks a removal", introduction{Cluster: n.machine.Cluster(), Member: 2}, false},
-		{"later member", introduction{Cluster: n.machine.Cluster(), Member: 3, Removed: []kv.MemberID{removed}}, true},
-	} {
-		n.acceptIntroduction(&test.from)
-		isSender := func(p transport.PeerStatus) bool { return p.ID == uint64(test.from.Member) }
-		if got := slices.ContainsFunc(n.transport.Peers(), isSender); got != test.want {
-			t.Errorf("%s: the sender is a peer: %v, want %v", test.name, got, test.want)
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 2, 2)
+		f.open(0, 1)
+		n, removed := f.nodes[0], f.nodes[1].id
+		if err := f.nodes[1].Leave(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-	}
+		f.waitMembers(0, hasVoters(1))
+		for _, test := range []struct {
+			name string
+			from introduction
+			want bool
+		}{
+			{"other cluster", introduction{Cluster: n.machine.Cluster() + 1, Member: 1, Removed: []kv.MemberID{removed}}, false},
+			{"lacks a removal", introduction{Cluster: n.machine.Cluster(), Member: 2}, false},
+			{"later member", introduction{Cluster: n.machine.Cluster(), Member: 3, Removed: []kv.MemberID{removed}}, true},
+		} {
+			n.acceptIntroduction(&test.from)
+			isSender := func(p transport.PeerStatus) bool { return p.ID == uint64(test.from.Member) }
+			if got := slices.ContainsFunc(n.transport.Peers(), isSender); got != test.want {
+				t.Errorf("%s: the sender is a peer: %v, want %v", test.name, got, test.want)
+			}
+		}
+	})
 }

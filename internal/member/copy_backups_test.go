@@ -45,41 +45,43 @@ func TestCopyOfNamespacePausesItsBackups(t *testing.T) {
 	t.Parallel()
 	for _, source := range []string{"stored schedule", "settings"} {
 		t.Run(source, func(t *testing.T) {
-			t.Parallel()
-			dns, confirm := map[string]string{}, kv.BackupScheduleChange{Confirm: true}
-			prod, drill := newTestCluster(t, 3), newTestCluster(t, 3)
-			prod.opts = append(prod.opts, pods(prod, "prod", dns))
-			drill.opts = append(drill.opts, pods(drill, "drill", dns))
-			prod.openAll()
-			for _, n := range prod.nodes {
+			virtualTime(t, func(t *testing.T) {
+				dns, confirm := map[string]string{}, kv.BackupScheduleChange{Confirm: true}
+				prod := newTestCluster(t, 3)
+				drill := newTestClusterOn(t, prod.net, 3)
+				prod.opts = append(prod.opts, pods(prod, "prod", dns))
+				drill.opts = append(drill.opts, pods(drill, "drill", dns))
+				prod.openAll()
+				for _, n := range prod.nodes {
+					startScheduler(t, n)
+					checkPaused(t, "original", n, false)
+				}
+				checkErr(t, "raise the level", prod.nodes[0].levelAdmin().RaiseLevel(t.Context(), machine.Level3), nil)
+				if source == "stored schedule" {
+					checkErr(t, "store the schedule", prod.nodes[0].Backups.ChangeBackupSchedule(t.Context(), confirm), nil)
+				}
+				for i := range prod.nodes {
+					prod.close(i)
+					drill.dirs[i] = prod.image(i)
+				}
+				drill.start(0)
+				checkPaused(t, "copy without a leader", drill.nodes[0], true)
+				drill.open(1)
+				startScheduler(t, drill.nodes[0])
+				startScheduler(t, drill.nodes[1])
+				drill.close(1)
+				drill.open(1)
+				n := drill.nodes[1]
 				startScheduler(t, n)
-				checkPaused(t, "original", n, false)
-			}
-			checkErr(t, "raise the level", prod.nodes[0].levelAdmin().RaiseLevel(t.Context(), machine.Level3), nil)
-			if source == "stored schedule" {
-				checkErr(t, "store the schedule", prod.nodes[0].Backups.ChangeBackupSchedule(t.Context(), confirm), nil)
-			}
-			for i := range prod.nodes {
-				prod.close(i)
-				drill.dirs[i] = prod.image(i)
-			}
-			drill.start(0)
-			checkPaused(t, "copy without a leader", drill.nodes[0], true)
-			drill.open(1)
-			startScheduler(t, drill.nodes[0])
-			startScheduler(t, drill.nodes[1])
-			drill.close(1)
-			drill.open(1)
-			n := drill.nodes[1]
-			startScheduler(t, n)
-			if err := n.Backups.RemoveBackupSchedule(t.Context()); kv.CodeOf(err) != kv.FailedPrecondition {
-				t.Errorf("removal of the paused schedule: got %v, want a refusal", err)
-			}
-			checkPaused(t, "restarted copy", n, true)
-			checkErr(t, "confirm", n.Backups.ChangeBackupSchedule(t.Context(), confirm), nil)
-			drill.open(2)
-			startScheduler(t, drill.nodes[2])
-			checkPaused(t, "member that starts after the confirmation", drill.nodes[2], false)
+				if err := n.Backups.RemoveBackupSchedule(t.Context()); kv.CodeOf(err) != kv.FailedPrecondition {
+					t.Errorf("removal of the paused schedule: got %v, want a refusal", err)
+				}
+				checkPaused(t, "restarted copy", n, true)
+				checkErr(t, "confirm", n.Backups.ChangeBackupSchedule(t.Context(), confirm), nil)
+				drill.open(2)
+				startScheduler(t, drill.nodes[2])
+				checkPaused(t, "member that starts after the confirmation", drill.nodes[2], false)
+			})
 		})
 	}
 }

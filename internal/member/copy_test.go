@@ -15,7 +15,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/internal/storage/vfs"
-	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -31,117 +30,121 @@ func TestRefusedCopyStaysDownWhileTheOriginalRestarts(t *testing.T) {
 	t.Parallel()
 	for name, opts := range map[string][]Option{"autopilot": nil, "operator": {OperatorManaged()}} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := newTestCluster(t, 3, append(opts, fastElections())...)
-			c.openAll()
-			c.close(2)
-			image, peers := c.image(2), maps.Clone(c.peers)
-			peers["n3"] = loopback.For(t)
-			var dialed atomic.Bool
-			openCopy := func() error {
-				n, err := openWith(t.Context(), image, c.options(2, Peers(peers["n3"], peers), func(cfg *Config) {
-					cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-						if addr != c.peers["n3"] {
-							dialed.Store(true)
+			virtualTime(t, func(t *testing.T) {
+				c := newTestCluster(t, 3, append(opts, fastElections())...)
+				c.openAll()
+				c.close(2)
+				image, peers := c.image(2), maps.Clone(c.peers)
+				peers["n3"] = c.net.newAddr()
+				var dialed atomic.Bool
+				openCopy := func() error {
+					n, err := openWith(t.Context(), image, c.options(2, Peers(peers["n3"], peers), func(cfg *Config) {
+						cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+							if addr != c.peers["n3"] {
+								dialed.Store(true)
+							}
+							return c.net.dial(ctx, addr)
 						}
-						return dialAddr(ctx, addr)
+					})...)
+					if err == nil {
+						return n.Close()
 					}
-				})...)
-				if err == nil {
-					return n.Close()
+					return err
 				}
-				return err
-			}
-			c.open(2)
-			checkErr(t, "start beside the original", openCopy(), errCopy)
-			c.close(2)
-			checkErr(t, "start while the original is down", openCopy(), errCopy)
-			if dialed.Load() {
-				t.Error("the copy has connected to another member")
-			}
-			marks, _ := filepath.Glob(filepath.Join(image, "copy-of-*"))
-			for _, mark := range marks {
-				checkErr(t, "delete the mark", os.Remove(mark), nil)
-			}
-			checkErr(t, "start as the replacement", openCopy(), nil)
+				c.open(2)
+				checkErr(t, "start beside the original", openCopy(), errCopy)
+				c.close(2)
+				checkErr(t, "start while the original is down", openCopy(), errCopy)
+				if dialed.Load() {
+					t.Error("the copy has connected to another member")
+				}
+				marks, _ := filepath.Glob(filepath.Join(image, "copy-of-*"))
+				for _, mark := range marks {
+					checkErr(t, "delete the mark", os.Remove(mark), nil)
+				}
+				checkErr(t, "start as the replacement", openCopy(), nil)
+			})
 		})
 	}
 }
 
 // A copy that ran would store backups in the destination of the original, and would make the original reject writes.
 func TestCopyOfSingleMemberDoesNotStart(t *testing.T) {
-	t.Parallel()
-	original, clone := newTestCluster(t, 1, serveConflict), newTestCluster(t, 1, serveConflict)
-	original.openAll()
-	original.close(0)
-	image := original.image(0)
-	clone.dirs[0] = original.image(0)
-	original.open(0)
-	n, err := openWith(t.Context(), image, clone.options(0)...)
-	if err == nil {
-		defer n.Close()
-	}
-	checkErr(t, "start beside the original", err, errCopy)
-	original.put(0, "original")
-	original.close(0)
-	clone.open(0)
-	clone.put(0, "moved")
-
-	// A later copy must search at the new address.
-	clone.waitFor(func() error {
-		files, err := filepath.Glob(filepath.Join(clone.dirs[0], "snap", "*.snap"))
-		if len(files) < 2 {
-			return fmt.Errorf("no snapshot after the move: %v, %v", files, err)
+	virtualTime(t, func(t *testing.T) {
+		original := newTestCluster(t, 1, serveConflict)
+		clone := newTestClusterOn(t, original.net, 1, serveConflict)
+		original.openAll()
+		original.close(0)
+		image := original.image(0)
+		clone.dirs[0] = original.image(0)
+		original.open(0)
+		n, err := openWith(t.Context(), image, clone.options(0)...)
+		if err == nil {
+			defer n.Close()
 		}
-		return nil
+		checkErr(t, "start beside the original", err, errCopy)
+		original.put(0, "original")
+		original.close(0)
+		clone.open(0)
+		clone.put(0, "moved")
+
+		// A later copy must search at the new address.
+		clone.waitFor(func() error {
+			files, err := filepath.Glob(filepath.Join(clone.dirs[0], "snap", "*.snap"))
+			if len(files) < 2 {
+				return fmt.Errorf("no snapshot after the move: %v, %v", files, err)
+			}
+			return nil
+		})
+		clone.close(0)
+		image = clone.image(0)
+		clone.open(0)
+		n, err = openWith(t.Context(), image, original.options(0)...)
+		if err == nil {
+			defer n.Close()
+		}
+		checkErr(t, "start beside the moved original", err, errCopy)
 	})
-	clone.close(0)
-	image = clone.image(0)
-	clone.open(0)
-	n, err = openWith(t.Context(), image, original.options(0)...)
-	if err == nil {
-		defer n.Close()
-	}
-	checkErr(t, "start beside the moved original", err, errCopy)
 }
 
 // The original has received a new ID since the copy was made, so the copy would join as a further member.
 func TestOldCopyDoesNotJoin(t *testing.T) {
-	t.Parallel()
-	f := newDiscoveryCluster(t, 4, 3)
-	f.open(0, 1, 2)
-	f.waitPut(2, true)
-	settings := f.nodes[0].Settings()
-	settings.Autopilot = false // the old ID remains in the member list, so the cluster permits it to heal
-	eventually(t, func() error { return f.nodes[0].SetSettings(t.Context(), settings) })
-	f.close(2)
-	old := &testCluster{t: t, dirs: []string{filepath.Join(t.TempDir(), "old")}}
-	checkErr(t, "move", os.Rename(f.dirs[2], old.dirs[0]), nil)
-	f.open(2)
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 4, 3)
+		f.open(0, 1, 2)
+		f.waitPut(2, true)
+		settings := f.nodes[0].Settings()
+		settings.Autopilot = false // the old ID remains in the member list, so the cluster permits it to heal
+		eventually(t, func() error { return f.nodes[0].SetSettings(t.Context(), settings) })
+		f.close(2)
+		old := &testCluster{t: t, dirs: []string{filepath.Join(t.TempDir(), "old")}}
+		checkErr(t, "move", os.Rename(f.dirs[2], old.dirs[0]), nil)
+		f.open(2)
 
-	remove := func(dir string, rejoinAt []string) error {
-		facts, _, err := start.Inspect(vfs.OS(), dir)
-		facts.File.Left = true
-		facts.File.RejoinAt = rejoinAt
-		return errors.Join(err, memberfile.Save(vfs.OS(), dir, facts.File))
-	}
-	for name, prepare := range map[string]func(dir string) error{
-		"removed":  func(dir string) error { return remove(dir, nil) },
-		"absent":   func(dir string) error { return remove(dir, f.addrs[:2]) },
-		"lost log": func(dir string) error { return os.RemoveAll(filepath.Join(dir, "wal")) },
-		"lost log and snapshots": func(dir string) error {
-			return errors.Join(os.RemoveAll(filepath.Join(dir, "wal")), os.RemoveAll(filepath.Join(dir, "snap")))
-		},
-	} {
-		f.dirs[3] = old.image(0)
-		checkErr(t, name, prepare(f.dirs[3]), nil)
-		var err error
-		f.nodes[3], err = f.tryOpen(t.Context(), 3, Name("n3"), withHealing)
-		f.close(3)
-		if !errors.Is(err, errCopy) {
-			t.Errorf("%s: the start returns %v, want %v", name, err, errCopy)
+		remove := func(dir string, rejoinAt []string) error {
+			facts, _, err := start.Inspect(vfs.OS(), dir)
+			facts.File.Left = true
+			facts.File.RejoinAt = rejoinAt
+			return errors.Join(err, memberfile.Save(vfs.OS(), dir, facts.File))
 		}
-	}
+		for name, prepare := range map[string]func(dir string) error{
+			"removed":  func(dir string) error { return remove(dir, nil) },
+			"absent":   func(dir string) error { return remove(dir, f.addrs[:2]) },
+			"lost log": func(dir string) error { return os.RemoveAll(filepath.Join(dir, "wal")) },
+			"lost log and snapshots": func(dir string) error {
+				return errors.Join(os.RemoveAll(filepath.Join(dir, "wal")), os.RemoveAll(filepath.Join(dir, "snap")))
+			},
+		} {
+			f.dirs[3] = old.image(0)
+			checkErr(t, name, prepare(f.dirs[3]), nil)
+			var err error
+			f.nodes[3], err = f.tryOpen(t.Context(), 3, Name("n3"), withHealing)
+			f.close(3)
+			if !errors.Is(err, errCopy) {
+				t.Errorf("%s: the start returns %v, want %v", name, err, errCopy)
+			}
+		}
+	})
 }
 
 // A default name contains the port, so each member finds its former name at its former address.
@@ -149,39 +152,41 @@ func TestMembersThatLeftJoinOnSwappedPorts(t *testing.T) {
 	t.Parallel()
 	for name, opts := range map[string][]Option{"configured names": nil, "default names": {func(c *Config) { c.Name = "" }}} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := newDiscoveryCluster(t, 3, 1)
-			f.open(0)
-			for i := 1; i <= 2; i++ {
-				f.openMember(i, opts...)
-				checkErr(t, "wait", f.nodes[i].Ready(t.Context()), nil)
-				eventually(t, func() error { return f.nodes[i].Leave(t.Context()) })
-				f.close(i)
-			}
-			f.addrs[1], f.addrs[2] = f.addrs[2], f.addrs[1]
-			for i := 1; i <= 2; i++ {
-				f.openMember(i, opts...)
-				f.waitPut(i, true)
-			}
+			virtualTime(t, func(t *testing.T) {
+				f := newDiscoveryCluster(t, 3, 1)
+				f.open(0)
+				for i := 1; i <= 2; i++ {
+					f.openMember(i, opts...)
+					checkErr(t, "wait", f.nodes[i].Ready(t.Context()), nil)
+					eventually(t, func() error { return f.nodes[i].Leave(t.Context()) })
+					f.close(i)
+				}
+				f.addrs[1], f.addrs[2] = f.addrs[2], f.addrs[1]
+				for i := 1; i <= 2; i++ {
+					f.openMember(i, opts...)
+					f.waitPut(i, true)
+				}
+			})
 		})
 	}
 }
 
 func TestAdviceEndsTheConflictWithAnErasedCopy(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newTwoSites(t)
-	f.openMember(3, serveConflict)
-	for i := range 3 {
-		f.waitConflict(i, "a recovered copy")
-	}
-	f.close(3)
-	if next := f.conflictCondition(0).Next; !strings.Contains(next, "restart one old member with --keep-data") {
-		t.Errorf("next step %q, want --keep-data for an old member", next)
-	}
-	f.close(0)
-	f.openMember(0, keepData)
-	for i := range 3 {
-		f.waitConflict(i, "")
-	}
+	virtualTime(t, func(t *testing.T) {
+		f := newTwoSites(t)
+		f.openMember(3, serveConflict)
+		for i := range 3 {
+			f.waitConflict(i, "a recovered copy")
+		}
+		f.close(3)
+		if next := f.conflictCondition(0).Next; !strings.Contains(next, "restart one old member with --keep-data") {
+			t.Errorf("next step %q, want --keep-data for an old member", next)
+		}
+		f.close(0)
+		f.openMember(0, keepData)
+		for i := range 3 {
+			f.waitConflict(i, "")
+		}
+	})
 }

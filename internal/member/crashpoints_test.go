@@ -238,6 +238,7 @@ const inFirstEntries = 600
 
 func TestCrashPointsOfFirstStartAndStop(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	crashpoint.EachOnce(t, 50, func(t *testing.T, disk *crashpoint.Disk) {
 		c := newMemCluster(t, disk, 1)
 		c.interrupt(c.openVictim, func() error { return c.put(victim, "k", 2000) }, c.closeVictim)
@@ -247,6 +248,7 @@ func TestCrashPointsOfFirstStartAndStop(t *testing.T) {
 
 func TestCrashPointsOfRestart(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	for name, end := range map[string]func(*memCluster){
 		"after a clean stop": func(c *memCluster) { c.must(c.closeVictim()) },
 		"after a kill":       func(c *memCluster) { c.kill(victim) },
@@ -266,6 +268,7 @@ func TestCrashPointsOfRestart(t *testing.T) {
 
 func TestCrashPointsOfNewSegmentAndSnapshot(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	crashpoint.EachOnce(t, 30, func(t *testing.T, disk *crashpoint.Disk) {
 		c := newMemCluster(t, disk, 1)
 		c.openAll()
@@ -288,6 +291,7 @@ func (c *memCluster) exists(file string) bool { return c.disk.Flip(file, 0, 0) =
 
 func TestCrashPointsOfReceivedSnapshot(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	const leader = 1
 	crashpoint.EachOnce(t, 20, func(t *testing.T, disk *crashpoint.Disk) {
 		c := newMemCluster(t, disk, 3)
@@ -310,6 +314,7 @@ func TestCrashPointsOfReceivedSnapshot(t *testing.T) {
 
 func TestCrashPointsOfReplacedEntries(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	crashpoint.EachOnce(t, 4, func(t *testing.T, disk *crashpoint.Disk) {
 		c := newMemCluster(t, disk, 3)
 		c.openAll()
@@ -334,6 +339,7 @@ func TestCrashPointsOfReplacedEntries(t *testing.T) {
 // The member discards its data because of damage, joins again, and deletes the copy from an earlier discard.
 func TestCrashPointsOfDiscard(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	crashpoint.EachOnce(t, 100, func(t *testing.T, disk *crashpoint.Disk) {
 		c := newMemCluster(t, disk, 3, withHealing)
 		c.openAll()
@@ -365,6 +371,7 @@ func TestCrashPointsOfDiscard(t *testing.T) {
 // An interrupted repair can leave the damage, but must not add to it.
 func TestCrashPointsOfRepair(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	for extension, offset := range map[string]int64{"wal": inFirstEntries, "snap": 20} {
 		t.Run(extension, func(t *testing.T) {
 			t.Parallel()

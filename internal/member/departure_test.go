@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -23,9 +24,8 @@ func (c *testCluster) put(i int, key string) {
 	})
 }
 
-// The tests of a handover do not run beside others. In a busy process, a round trip takes 10 ms, and the learners then
-// count as too distant for a vote.
 func TestDepartingVotersHandOverTheirVotes(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		voters int
 		level  uint32
@@ -35,73 +35,80 @@ func TestDepartingVotersHandOverTheirVotes(t *testing.T) {
 		"one stops": {1, 0, false}, "one leaves": {1, 0, true}, "one leaves at level 1": {1, 1, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := newTestCluster(t, tc.voters, func(c *Config) { c.InitialLevel = tc.level })
-			c.openAll()
-			c.put(0, "before")
-			var heirs []int
-			for range tc.voters {
-				heirs = append(heirs, c.openNew())
-			}
-			var stops sync.WaitGroup
-			for i := range tc.voters {
-				stops.Go(func() {
-					if tc.leave {
-						if err := c.nodes[i].Leave(t.Context()); err != nil {
-							t.Errorf("leave: %v", err)
+			virtualTime(t, func(t *testing.T) {
+				c := newTestCluster(t, tc.voters, func(c *Config) { c.InitialLevel = tc.level })
+				c.openAll()
+				c.put(0, "before")
+				var heirs []int
+				for range tc.voters {
+					heirs = append(heirs, c.openNew())
+				}
+				var stops sync.WaitGroup
+				for i := range tc.voters {
+					stops.Go(func() {
+						if tc.leave {
+							if err := c.nodes[i].Leave(t.Context()); err != nil {
+								t.Errorf("leave: %v", err)
+							}
 						}
-					}
-					c.close(i)
-				})
-			}
-			stops.Wait()
-			c.waitVoters(heirs...)
-			c.put(heirs[0], "after")
-			checkValue(t, c.nodes[heirs[0]], "before", "1")
+						c.close(i)
+					})
+				}
+				stops.Wait()
+				c.waitVoters(heirs...)
+				c.put(heirs[0], "after")
+				checkValue(t, c.nodes[heirs[0]], "before", "1")
+			})
 		})
 	}
 }
 
 // The only voter stops for good, and its heir crashes at once.
 func TestHeirRestartsAfterHandover(t *testing.T) {
-	c := newTestCluster(t, 1)
-	c.openAll()
-	c.put(0, "k")
-	heir := c.openNew()
-	c.waitLearner(heir)
-	c.close(0)
-	c.kill(heir)
-	c.checkOnlyVoter(heir)
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 1)
+		c.openAll()
+		c.put(0, "k")
+		heir := c.openNew()
+		c.waitLearner(heir)
+		c.close(0)
+		c.kill(heir)
+		c.checkOnlyVoter(heir)
+	})
 }
 
 // The follower asks the leader while that one transfers the leadership. Virtual time leaves no room for this order.
 func TestLeaderAndFollowerStopTogether(t *testing.T) {
 	t.Parallel()
-	for range 3 {
-		c := newTestCluster(t, 3)
-		c.openAll()
-		c.lead(0)
-		c.put(1, "k")
-		results := make(chan error, 2)
-		for _, n := range c.nodes[:2] {
-			go func() { results <- n.Stop() }()
-		}
-		checkErr(t, "stops", errors.Join(<-results, <-results), ErrMajorityLost)
-		c.close(2)
+	for round := range 3 {
+		t.Run(fmt.Sprint("round ", round), func(t *testing.T) {
+			t.Parallel()
+			c := newTestClusterOn(t, realNetwork{t}, 3, slowElections())
+			c.openAll()
+			c.lead(0)
+			c.put(1, "k")
+			results := make(chan error, 2)
+			for _, n := range c.nodes[:2] {
+				go func() { results <- n.Stop() }()
+			}
+			checkErr(t, "stops", errors.Join(<-results, <-results), ErrMajorityLost)
+			c.close(2)
+		})
 	}
 }
 
 func TestCleanStopStoresCommitIndex(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 1)
-	c.openAll()
-	c.put(0, "k")
-	commit := c.nodes[0].replica.Status().Commit
-	c.close(0)
-	report, err := wal.Verify(vfs.OS(), filepath.Join(c.dirs[0], "wal"))
-	if err != nil || report.State.Commit < commit {
-		t.Errorf("the stored commit index is %d (%v), want at least %d", report.State.Commit, err, commit)
-	}
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 1)
+		c.openAll()
+		c.put(0, "k")
+		commit := c.nodes[0].replica.Status().Commit
+		c.close(0)
+		report, err := wal.Verify(vfs.OS(), filepath.Join(c.dirs[0], "wal"))
+		if err != nil || report.State.Commit < commit {
+			t.Errorf("the stored commit index is %d (%v), want at least %d", report.State.Commit, err, commit)
+		}
+	})
 }
 
 func TestConcurrentChangesOfTheAutopilot(t *testing.T) {

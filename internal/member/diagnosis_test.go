@@ -33,26 +33,27 @@ func (m refusingMachine) Apply(at replica.Position, commands [][]byte, results [
 
 func TestFailingTasksAreFindings(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	var refuses atomic.Bool
-	n := open(t, t.TempDir(), AutoCompaction(Compaction{Age: 2 * time.Second}),
-		withMachine(func(m replica.Machine) replica.Machine { return refusingMachine{m, &refuses} }))
-	mustPut(t, n, "a")
-	_, err := n.Grant(t.Context(), kv.Grant{TTL: 2 * time.Second})
-	checkErr(t, "grant", err, nil)
-	refuses.Store(true)
-	failing := func() (tasks []string) {
-		for _, f := range succeeds[kv.Diagnosis](t)(n.doctor.Diagnose(t.Context(), kv.DiagnosisRequest{})).Findings {
-			if f.Kind == "task" && strings.Contains(f.Problem, kv.ErrRequestTooLarge.Message) {
-				tasks = append(tasks, strings.Fields(f.Subject)[1])
+	virtualTime(t, func(t *testing.T) {
+		var refuses atomic.Bool
+		n := open(t, t.TempDir(), AutoCompaction(Compaction{Age: 2 * time.Second}),
+			withMachine(func(m replica.Machine) replica.Machine { return refusingMachine{m, &refuses} }))
+		mustPut(t, n, "a")
+		_, err := n.Grant(t.Context(), kv.Grant{TTL: 2 * time.Second})
+		checkErr(t, "grant", err, nil)
+		refuses.Store(true)
+		failing := func() (tasks []string) {
+			for _, f := range succeeds[kv.Diagnosis](t)(n.doctor.Diagnose(t.Context(), kv.DiagnosisRequest{})).Findings {
+				if f.Kind == "task" && strings.Contains(f.Problem, kv.ErrRequestTooLarge.Message) {
+					tasks = append(tasks, strings.Fields(f.Subject)[1])
+				}
 			}
+			slices.Sort(tasks)
+			return tasks
 		}
-		slices.Sort(tasks)
-		return tasks
-	}
-	poll.Until(t, "the doctor names both tasks", func() bool { return slices.Equal(failing(), []string{"compaction", "expiry"}) })
-	refuses.Store(false)
-	poll.Until(t, "the findings have ended", func() bool { return len(failing()) == 0 })
+		poll.Until(t, "the doctor names both tasks", func() bool { return slices.Equal(failing(), []string{"compaction", "expiry"}) })
+		refuses.Store(false)
+		poll.Until(t, "the findings have ended", func() bool { return len(failing()) == 0 })
+	})
 }
 
 func TestGossipAddressOfACopyIsIgnored(t *testing.T) {

@@ -23,14 +23,15 @@ import (
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// discoveryCluster is a cluster whose members find each other through seed addresses on the loopback interface.
+// discoveryCluster is a cluster whose members find each other through seed addresses.
 type discoveryCluster struct {
 	t      *testing.T
+	net    testNetwork
+	timing Option
 	secret string
 	size   int
 	addrs  []string // listen addresses
@@ -38,10 +39,20 @@ type discoveryCluster struct {
 	nodes  []*Node
 }
 
+// newDiscoveryCluster returns a cluster for a test in virtual time. Its members do not gossip.
 func newDiscoveryCluster(t *testing.T, processes, size int) *discoveryCluster {
-	f := &discoveryCluster{t: t, secret: secret.New(), size: size, nodes: make([]*Node, processes)}
+	return newDiscoveryClusterOn(t, newVirtualNetwork(0), Timing(20*time.Millisecond, 200*time.Millisecond), processes, size)
+}
+
+// newRealDiscoveryCluster returns a cluster with real sockets and gossip, for a test in real time.
+func newRealDiscoveryCluster(t *testing.T, processes, size int) *discoveryCluster {
+	return newDiscoveryClusterOn(t, realNetwork{t}, slowElections(), processes, size)
+}
+
+func newDiscoveryClusterOn(t *testing.T, network testNetwork, timing Option, processes, size int) *discoveryCluster {
+	f := &discoveryCluster{t: t, net: network, timing: timing, secret: secret.New(), size: size, nodes: make([]*Node, processes)}
 	for range processes {
-		f.addrs = append(f.addrs, loopback.For(f.t))
+		f.addrs = append(f.addrs, f.net.newAddr())
 		f.dirs = append(f.dirs, filepath.Join(t.TempDir(), "data"))
 	}
 	t.Cleanup(func() {
@@ -56,11 +67,11 @@ func newDiscoveryCluster(t *testing.T, processes, size int) *discoveryCluster {
 func (f *discoveryCluster) tryOpen(ctx context.Context, i int, more ...Option) (*Node, error) {
 	name := fmt.Sprintf("n%d", i+1)
 	opts := []Option{
-		Name(name), Secret(f.secret), Timing(20*time.Millisecond, 200*time.Millisecond),
+		Name(name), Secret(f.secret), f.timing, withSmallLogFiles,
 		Logger(slog.New(slog.NewTextHandler(testWriter{f.t}, nil)).With("member", name)),
 		Cluster("test", Size(f.size), Join(f.addrs...), Listen(f.addrs[i]), Gossip("127.0.0.1:0"), NoMulticast()),
 	}
-	return openWith(ctx, f.dirs[i], append(opts, more...)...)
+	return openWith(ctx, f.dirs[i], slices.Concat(opts, more, []Option{f.net.attach})...)
 }
 
 func (f *discoveryCluster) open(indexes ...int) {
@@ -155,82 +166,85 @@ func (f *discoveryCluster) checkKeys(i int, keys ...string) {
 // TestFormAndJoin checks that three processes with the same cluster name and secret form a cluster, that two more
 // processes join it, and that a member without its data directory joins again with a new member ID.
 func TestFormAndJoin(t *testing.T) {
-	t.Parallel()
-	f := newDiscoveryCluster(t, 5, 3)
-	f.open(0, 1, 2)
-	f.put(0, "a")
-	f.open(3, 4)
-	f.put(4, "b")
-	f.checkKeys(3, "a", "b")
-	f.waitMembers(0, hasVoters(3))
-	cluster := f.nodes[0].Status().Cluster
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 5, 3)
+		f.open(0, 1, 2)
+		f.put(0, "a")
+		f.open(3, 4)
+		f.put(4, "b")
+		f.checkKeys(3, "a", "b")
+		f.waitMembers(0, hasVoters(3))
+		cluster := f.nodes[0].Status().Cluster
 
-	old := f.nodes[1].id
-	f.nodes[1].closing.killed.Store(true) // a clean stop would hand over the vote
-	f.close(1)
-	f.removeData(1)
-	f.open(1)
-	s := f.nodes[1].Status()
-	if s.Member == old {
-		t.Errorf("the member without data has its old ID %v, want a new one", old)
-	}
-	if s.Cluster != cluster {
-		t.Errorf("the member without data joined cluster %v, want %v", s.Cluster, cluster)
-	}
-	f.waitMembers(1, func(members []kv.Member) error {
-		for _, m := range members {
-			if m.ID == old {
-				return fmt.Errorf("the old member ID %v is still in the member list", old)
-			}
-			if m.ID == s.Member && m.Learner {
-				return fmt.Errorf("the new member %v is still a learner", m.ID)
-			}
+		old := f.nodes[1].id
+		f.nodes[1].closing.killed.Store(true) // a clean stop would hand over the vote
+		f.close(1)
+		f.removeData(1)
+		f.open(1)
+		s := f.nodes[1].Status()
+		if s.Member == old {
+			t.Errorf("the member without data has its old ID %v, want a new one", old)
 		}
-		return nil
+		if s.Cluster != cluster {
+			t.Errorf("the member without data joined cluster %v, want %v", s.Cluster, cluster)
+		}
+		f.waitMembers(1, func(members []kv.Member) error {
+			for _, m := range members {
+				if m.ID == old {
+					return fmt.Errorf("the old member ID %v is still in the member list", old)
+				}
+				if m.ID == s.Member && m.Learner {
+					return fmt.Errorf("the new member %v is still a learner", m.ID)
+				}
+			}
+			return nil
+		})
+		f.waitMembers(1, hasVoters(3))
+		f.put(1, "c")
+		f.checkKeys(0, "a", "b", "c")
 	})
-	f.waitMembers(1, hasVoters(3))
-	f.put(1, "c")
-	f.checkKeys(0, "a", "b", "c")
 }
 
 // TestNewAddresses checks that members find each other after all of them were started at new addresses.
 func TestNewAddresses(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 3, 3)
-	f.open(0, 1, 2)
-	f.put(0, "a")
-	for i := range f.nodes {
-		f.close(i)
-		f.addrs[i] = loopback.For(f.t)
-	}
-	f.open(2, 1, 0)
-	f.put(1, "b")
-	f.checkKeys(2, "a", "b")
-	f.waitMembers(0, func(members []kv.Member) error {
-		for i, n := range f.nodes {
-			want := []string{f.addrs[i]}
-			for _, m := range members {
-				if m.ID == n.id && !slices.Equal(m.PeerAddrs, want) {
-					return fmt.Errorf("addresses of %s in the member list: %q, want %q", m.Name, m.PeerAddrs, want)
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 3, 3)
+		f.open(0, 1, 2)
+		f.put(0, "a")
+		for i := range f.nodes {
+			f.close(i)
+			f.addrs[i] = f.net.newAddr()
+		}
+		f.open(2, 1, 0)
+		f.put(1, "b")
+		f.checkKeys(2, "a", "b")
+		f.waitMembers(0, func(members []kv.Member) error {
+			for i, n := range f.nodes {
+				want := []string{f.addrs[i]}
+				for _, m := range members {
+					if m.ID == n.id && !slices.Equal(m.PeerAddrs, want) {
+						return fmt.Errorf("addresses of %s in the member list: %q, want %q", m.Name, m.PeerAddrs, want)
+					}
 				}
 			}
-		}
-		return nil
+			return nil
+		})
 	})
 }
 
 // TestGrowFromOneMember checks that a cluster of one member has three voters after two more members have joined.
 func TestGrowFromOneMember(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 3, 1)
-	f.open(0)
-	f.put(0, "a")
-	f.open(1)
-	f.open(2)
-	f.waitMembers(2, hasVoters(3))
-	f.checkKeys(2, "a")
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 3, 1)
+		f.open(0)
+		f.put(0, "a")
+		f.open(1)
+		f.open(2)
+		f.waitMembers(2, hasVoters(3))
+		f.checkKeys(2, "a")
+	})
 }
 
 // slowResolver responds later than a search for a cluster usually ends.
@@ -243,53 +257,55 @@ func (slowResolver) LookupNetIP(context.Context, string, string) ([]netip.Addr, 
 
 func TestSlowSeedCausesNoSecondCluster(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 2, 1)
-	f.nodes[0] = succeeds[*Node](t)(f.tryOpen(t.Context(), 0, func(c *Config) { c.Cluster.SeedAddrs = nil }))
-	f.nodes[1] = succeeds[*Node](t)(f.tryOpen(t.Context(), 1, func(c *Config) {
-		c.newDiscovery = func(cfg discovery.Config) (*discovery.Discovery, error) {
-			cfg.Seeds = discovery.Seeds{Addrs: []string{strings.Replace(f.addrs[0], "127.0.0.1", "n1.test", 1)}, Resolver: slowResolver{}}
-			return discovery.New(cfg)
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 2, 1)
+		f.nodes[0] = succeeds[*Node](t)(f.tryOpen(t.Context(), 0, func(c *Config) { c.Cluster.SeedAddrs = nil }))
+		f.nodes[1] = succeeds[*Node](t)(f.tryOpen(t.Context(), 1, func(c *Config) {
+			c.newDiscovery = func(cfg discovery.Config) (*discovery.Discovery, error) {
+				cfg.Seeds = discovery.Seeds{Addrs: []string{strings.Replace(f.addrs[0], "127.0.0.1", "n1.test", 1)}, Resolver: slowResolver{}}
+				return discovery.New(cfg)
+			}
+		}))
+		if members := f.nodes[0].machine.Members(); len(members) != 2 {
+			t.Errorf("the second member has not joined the first one: %+v", members)
 		}
-	}))
-	if members := f.nodes[0].machine.Members(); len(members) != 2 {
-		t.Errorf("the second member has not joined the first one: %+v", members)
-	}
+	})
 }
 
 // TestRemovedMemberJoinsAgain checks that a member that was removed while it was closed stops at its next start.
 // The start after that renames the data directory, and the member joins with a new member ID.
 func TestRemovedMemberJoinsAgain(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 4, 3)
-	f.open(0, 1, 2, 3)
-	old := f.nodes[3].id
-	f.close(3)
-	if err := f.nodes[0].RemoveMember(t.Context(), old); err != nil {
-		t.Fatal(err)
-	}
-	n, err := f.tryOpen(t.Context(), 3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	<-n.Done()
-	if err := n.Err(); !errors.Is(err, ErrRemoved) {
-		t.Fatalf("error of the removed member: %v, want %v", err, ErrRemoved)
-	} else if want := "joins with a new member ID"; !strings.Contains(err.Error(), want) {
-		t.Fatalf("error %q does not contain %q", err, want)
-	}
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	f.open(3)
-	if f.nodes[3].id == old {
-		t.Errorf("the member has its old ID %v, want a new one", old)
-	}
-	renamed, err := filepath.Glob(f.dirs[3] + ".*")
-	if err != nil || len(renamed) != 1 {
-		t.Errorf("renamed data directories: %q, error %v; want one directory", renamed, err)
-	}
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 4, 3)
+		f.open(0, 1, 2, 3)
+		old := f.nodes[3].id
+		f.close(3)
+		if err := f.nodes[0].RemoveMember(t.Context(), old); err != nil {
+			t.Fatal(err)
+		}
+		n, err := f.tryOpen(t.Context(), 3)
+		if err != nil {
+			t.Fatal(err)
+		}
+		<-n.Done()
+		if err := n.Err(); !errors.Is(err, ErrRemoved) {
+			t.Fatalf("error of the removed member: %v, want %v", err, ErrRemoved)
+		} else if want := "joins with a new member ID"; !strings.Contains(err.Error(), want) {
+			t.Fatalf("error %q does not contain %q", err, want)
+		}
+		if err := n.Close(); err != nil {
+			t.Fatal(err)
+		}
+		f.open(3)
+		if f.nodes[3].id == old {
+			t.Errorf("the member has its old ID %v, want a new one", old)
+		}
+		renamed, err := filepath.Glob(f.dirs[3] + ".*")
+		if err != nil || len(renamed) != 1 {
+			t.Errorf("renamed data directories: %q, error %v; want one directory", renamed, err)
+		}
+	})
 }
 
 // TestListenerIsReopened checks that a member that renames its data directory and tries again listens on the
@@ -314,7 +330,7 @@ func TestListenerIsReopened(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f := newDiscoveryCluster(t, 3, 3)
+			f := newRealDiscoveryCluster(t, 3, 3)
 			f.open(0, 1, 2)
 			prepare(f)
 			l, err := net.Listen("tcp", f.addrs[2])
@@ -342,29 +358,30 @@ func TestListenerIsReopened(t *testing.T) {
 // opened with another cluster name.
 func TestForeignProcesses(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	f := newDiscoveryCluster(t, 4, 3)
-	f.open(0, 1, 2)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-	defer cancel()
-	if n, err := f.tryOpen(ctx, 3, Secret(secret.New())); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("open with another secret: %v, %v; want error %v", n, err, context.DeadlineExceeded)
-	}
-	f.waitMembers(0, func(members []kv.Member) error {
-		if len(members) != 3 {
-			return fmt.Errorf("%d members, want 3", len(members))
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 4, 3)
+		f.open(0, 1, 2)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		if n, err := f.tryOpen(ctx, 3, Secret(secret.New())); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("open with another secret: %v, %v; want error %v", n, err, context.DeadlineExceeded)
 		}
-		return nil
+		f.waitMembers(0, func(members []kv.Member) error {
+			if len(members) != 3 {
+				return fmt.Errorf("%d members, want 3", len(members))
+			}
+			return nil
+		})
+		f.close(2)
+		for name, opts := range map[string][]Option{
+			"another cluster name": {Cluster("other", Listen(f.addrs[2]), NoMulticast())},
+			"no cluster name":      {func(c *Config) { c.Cluster, c.newDiscovery = ClusterConfig{}, nil }},
+		} {
+			if n, err := f.tryOpen(t.Context(), 2, opts...); kv.CodeOf(err) != kv.FailedPrecondition {
+				t.Errorf("open with %s: %v, %v; want code %v", name, n, err, kv.FailedPrecondition)
+			}
+		}
 	})
-	f.close(2)
-	for name, opts := range map[string][]Option{
-		"another cluster name": {Cluster("other", Listen(f.addrs[2]), NoMulticast())},
-		"no cluster name":      {func(c *Config) { c.Cluster, c.newDiscovery = ClusterConfig{}, nil }},
-	} {
-		if n, err := f.tryOpen(t.Context(), 2, opts...); kv.CodeOf(err) != kv.FailedPrecondition {
-			t.Errorf("open with %s: %v, %v; want code %v", name, n, err, kv.FailedPrecondition)
-		}
-	}
 }
 
 // TestListenerIsClosedAfterError checks that the configured listener is closed if the member cannot be opened.
@@ -452,34 +469,36 @@ func TestDiscoverWithInvalidOptions(t *testing.T) {
 }
 
 func TestOpenNamesMissingMembers(t *testing.T) {
-	t.Parallel()
-	f := newDiscoveryCluster(t, 1, 3)
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	_, err := f.tryOpen(ctx, 0)
-	if want := "found 1 of the 3 that form the cluster"; !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), want) {
-		t.Errorf("error %v, want a deadline error that contains %q", err, want)
-	}
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 1, 3)
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		_, err := f.tryOpen(ctx, 0)
+		if want := "found 1 of the 3 that form the cluster"; !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), want) {
+			t.Errorf("error %v, want a deadline error that contains %q", err, want)
+		}
+	})
 }
 
 // Members with different secrets report the cause on both sides, at the default log level and only once.
 func TestDifferentSecretsAreReported(t *testing.T) {
-	t.Parallel()
-	f := newDiscoveryCluster(t, 2, 1)
-	logs := [2]*logBuffer{{}, {}}
-	for i, log := range logs {
-		f.openMember(i, Secret(secret.New()), Logger(slog.New(slog.NewTextHandler(log, nil))), func(c *Config) { c.Cluster.ListenFirst = -1 })
-	}
-	deadline := time.Now().Add(time.Minute)
-	for i := range logs {
-		const cause = "uses another secret or another cluster name; use the same name and secret on all members"
-		for !strings.Contains(logs[i].String(), cause) {
-			if time.Now().After(deadline) {
-				t.Fatalf("the log of member %d does not contain %q:\n%s", i+1, cause, logs[i])
-			}
-			time.Sleep(10 * time.Millisecond)
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 2, 1)
+		logs := [2]*logBuffer{{}, {}}
+		for i, log := range logs {
+			f.openMember(i, Secret(secret.New()), Logger(slog.New(slog.NewTextHandler(log, nil))), func(c *Config) { c.Cluster.ListenFirst = -1 })
 		}
-	}
+		deadline := time.Now().Add(time.Minute)
+		for i := range logs {
+			const cause = "uses another secret or another cluster name; use the same name and secret on all members"
+			for !strings.Contains(logs[i].String(), cause) {
+				if time.Now().After(deadline) {
+					t.Fatalf("the log of member %d does not contain %q:\n%s", i+1, cause, logs[i])
+				}
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+	})
 }
 
 // logBuffer contains the log output of a member.
@@ -501,35 +520,36 @@ func (b *logBuffer) String() string {
 }
 
 func TestWaitingMemberFollowsItsAddress(t *testing.T) {
-	t.Parallel()
-	f := newDiscoveryCluster(t, 2, 2)
-	unreachable := loopback.For(t)
-	var hasNetwork atomic.Bool
-	lateNetwork := func(c *Config) {
-		c.OnWaiting = func(string) { hasNetwork.Store(true) }
-		c.Hooks.Advertise = func(addr string) ([]string, error) {
-			if hasNetwork.Load() {
-				return []string{addr}, nil
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 2, 2)
+		unreachable := f.net.newAddr()
+		var hasNetwork atomic.Bool
+		lateNetwork := func(c *Config) {
+			c.OnWaiting = func(string) { hasNetwork.Store(true) }
+			c.Hooks.Advertise = func(addr string) ([]string, error) {
+				if hasNetwork.Load() {
+					return []string{addr}, nil
+				}
+				return []string{unreachable}, nil
 			}
-			return []string{unreachable}, nil
 		}
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	var opening sync.WaitGroup
-	defer opening.Wait()
-	defer cancel()
-	var err error
-	opening.Go(func() { f.nodes[0], err = f.tryOpen(ctx, 0, lateNetwork) })
-	poll.Until(t, "the member starts again", func() bool {
-		id, _ := memberfile.Load(vfs.OS(), f.dirs[0])
-		return id.StartCount == 2
+		ctx, cancel := context.WithCancel(t.Context())
+		var opening sync.WaitGroup
+		defer opening.Wait()
+		defer cancel()
+		var err error
+		opening.Go(func() { f.nodes[0], err = f.tryOpen(ctx, 0, lateNetwork) })
+		poll.Until(t, "the member starts again", func() bool {
+			id, _ := memberfile.Load(vfs.OS(), f.dirs[0])
+			return id.StartCount == 2
+		})
+		f.open(1)
+		opening.Wait()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := f.nodes[1].listedAddrs(f.nodes[0].id); !slices.Equal(got, f.addrs[:1]) {
+			t.Errorf("listed addresses: %v, want %v", got, f.addrs[:1])
+		}
 	})
-	f.open(1)
-	opening.Wait()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := f.nodes[1].listedAddrs(f.nodes[0].id); !slices.Equal(got, f.addrs[:1]) {
-		t.Errorf("listed addresses: %v, want %v", got, f.addrs[:1])
-	}
 }

@@ -20,107 +20,109 @@ import (
 // TestFullDisk checks that a member with a full disk rejects puts but serves reads and deletes, and that it accepts
 // puts again when the disk has space. No acknowledged key is lost.
 func TestFullDisk(t *testing.T) {
-	t.Parallel()
-	files := new(vfs.Mem)
-	files.Capacity = 40 << 20
-	n := open(t, "/data", withFS(files))
-	ctx := t.Context()
-	value := make([]byte, 512<<10)
-	puts := 0
-	var err error
-	for err == nil {
-		puts++
-		if puts > 200 {
-			t.Fatal("the disk is not full after 200 puts")
+	virtualTime(t, func(t *testing.T) {
+		files := new(vfs.Mem)
+		files.Capacity = 40 << 20
+		n := open(t, "/data", withFS(files))
+		ctx := t.Context()
+		value := make([]byte, 512<<10)
+		puts := 0
+		var err error
+		for err == nil {
+			puts++
+			if puts > 200 {
+				t.Fatal("the disk is not full after 200 puts")
+			}
+			_, err = kv.Put(ctx, n, fmt.Sprint(puts), value)
 		}
-		_, err = kv.Put(ctx, n, fmt.Sprint(puts), value)
-	}
-	if !errors.Is(err, kv.ErrNoSpace) {
-		t.Fatalf("put %d on a full disk: %v, want %v", puts, err, kv.ErrNoSpace)
-	}
-	for i := 1; i < puts; i++ {
-		if _, err := n.Get(ctx, fmt.Sprint(i), kv.Strong); err != nil {
-			t.Fatalf("get acknowledged key %d: %v", i, err)
+		if !errors.Is(err, kv.ErrNoSpace) {
+			t.Fatalf("put %d on a full disk: %v, want %v", puts, err, kv.ErrNoSpace)
 		}
-	}
-	if _, err := n.Delete(ctx, "1"); err != nil {
-		t.Fatalf("delete on a full disk: %v", err)
-	}
-	files.Resize(400 << 20)
-	c := testCluster{t: t}
-	c.waitFor(func() error {
-		_, err := n.Put(ctx, "again", "x")
-		return err
+		for i := 1; i < puts; i++ {
+			if _, err := n.Get(ctx, fmt.Sprint(i), kv.Strong); err != nil {
+				t.Fatalf("get acknowledged key %d: %v", i, err)
+			}
+		}
+		if _, err := n.Delete(ctx, "1"); err != nil {
+			t.Fatalf("delete on a full disk: %v", err)
+		}
+		files.Resize(400 << 20)
+		c := testCluster{t: t}
+		c.waitFor(func() error {
+			_, err := n.Put(ctx, "again", "x")
+			return err
+		})
+		if err := n.Close(); err != nil {
+			t.Fatal(err)
+		}
+		n = open(t, "/data", withFS(files))
+		for i := 2; i < puts; i++ {
+			if _, err := n.Get(ctx, fmt.Sprint(i), kv.Strong); err != nil {
+				t.Fatalf("get key %d after reopening: %v", i, err)
+			}
+		}
 	})
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	n = open(t, "/data", withFS(files))
-	for i := 2; i < puts; i++ {
-		if _, err := n.Get(ctx, fmt.Sprint(i), kv.Strong); err != nil {
-			t.Fatalf("get key %d after reopening: %v", i, err)
-		}
-	}
 }
 
 // TestFollowerWithFullDisk checks that the other members accept puts while the disk of a follower is full, and
 // that the follower continues when there is space.
 func TestFollowerWithFullDisk(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	c := newTestCluster(t, 3)
-	disks := make([]*vfs.Mem, 3)
-	var group sync.WaitGroup
-	for i := range c.nodes {
-		disks[i] = new(vfs.Mem)
-		group.Go(func() { c.start(i, withFS(disks[i])) })
-	}
-	group.Wait()
-	follower := -1
-	for i, n := range c.nodes {
-		c.waitReady(i)
-		if n.Status().Role != kv.LeaderRole {
-			follower = i
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, withDefaultLogFiles)
+		disks := make([]*vfs.Mem, 3)
+		var group sync.WaitGroup
+		for i := range c.nodes {
+			disks[i] = new(vfs.Mem)
+			group.Go(func() { c.start(i, withFS(disks[i])) })
 		}
-	}
-	n := c.nodes[follower]
-	disks[follower].Resize(1)
-	value := make([]byte, 512<<10)
-	for i := 0; !n.wal.DiskFull(); i++ {
-		if _, err := kv.Put(t.Context(), n, fmt.Sprint(i), value); err != nil && !errors.Is(err, kv.ErrNoSpace) || i > 200 {
-			t.Fatalf("put %d: %v", i, err)
+		group.Wait()
+		follower := -1
+		for i, n := range c.nodes {
+			c.waitReady(i)
+			if n.Status().Role != kv.LeaderRole {
+				follower = i
+			}
 		}
-	}
-	if _, err := n.Put(t.Context(), "full", "x"); !errors.Is(err, kv.ErrNoSpace) {
-		t.Fatalf("put on a follower with a full disk: %v, want %v", err, kv.ErrNoSpace)
-	}
-	other := c.nodes[(follower+1)%3]
-	for i := range 100 { // more than the space that the log of the follower has reserved
-		if _, err := kv.Put(t.Context(), other, fmt.Sprint(i), value); err != nil {
-			t.Fatalf("put %d on another member: %v", i, err)
+		n := c.nodes[follower]
+		disks[follower].Resize(1)
+		value := make([]byte, 512<<10)
+		for i := 0; !n.wal.DiskFull(); i++ {
+			if _, err := kv.Put(t.Context(), n, fmt.Sprint(i), value); err != nil && !errors.Is(err, kv.ErrNoSpace) || i > 200 {
+				t.Fatalf("put %d: %v", i, err)
+			}
 		}
-	}
-	// The follower receives no changes now, so a watch must not wait in silence.
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	served, end := context.WithCancelCause(ctx)
-	defer gate.New(n, gate.Config{Cluster: n, NoLeader: time.Second}).RequireLeader(end)()
-	var embedded error
-	for _, embedded = range n.Watch(ctx, kv.WatchRequest{Key: []byte("watched"), Start: n.Status().Revision, RequireLeader: true}) {
-	}
-	<-served.Done()
-	if !errors.Is(embedded, kv.ErrNoLeader) || !errors.Is(context.Cause(served), kv.ErrNoLeader) {
-		t.Errorf("watches on the follower: %v and %v, want %v", embedded, context.Cause(served), kv.ErrNoLeader)
-	}
-	_, read := kv.Get(ctx, n, "0", kv.Strong)
-	_, write := n.Grant(ctx, kv.Grant{TTL: time.Hour})
-	if !errors.Is(read, kv.ErrNoLeader) || !errors.Is(write, kv.ErrNoLeader) {
-		t.Errorf("requests on the follower: %v and %v, want %v", read, write, kv.ErrNoLeader)
-	}
-	disks[follower].Resize(1 << 40)
-	c.waitFor(func() error {
-		_, err := n.Put(t.Context(), "again", "x")
-		return err
+		if _, err := n.Put(t.Context(), "full", "x"); !errors.Is(err, kv.ErrNoSpace) {
+			t.Fatalf("put on a follower with a full disk: %v, want %v", err, kv.ErrNoSpace)
+		}
+		other := c.nodes[(follower+1)%3]
+		for i := range 100 { // more than the space that the log of the follower has reserved
+			if _, err := kv.Put(t.Context(), other, fmt.Sprint(i), value); err != nil {
+				t.Fatalf("put %d on another member: %v", i, err)
+			}
+		}
+		// The follower receives no changes now, so a watch must not wait in silence.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		served, end := context.WithCancelCause(ctx)
+		defer gate.New(n, gate.Config{Cluster: n, NoLeader: time.Second}).RequireLeader(end)()
+		var embedded error
+		for _, embedded = range n.Watch(ctx, kv.WatchRequest{Key: []byte("watched"), Start: n.Status().Revision, RequireLeader: true}) {
+		}
+		<-served.Done()
+		if !errors.Is(embedded, kv.ErrNoLeader) || !errors.Is(context.Cause(served), kv.ErrNoLeader) {
+			t.Errorf("watches on the follower: %v and %v, want %v", embedded, context.Cause(served), kv.ErrNoLeader)
+		}
+		_, read := kv.Get(ctx, n, "0", kv.Strong)
+		_, write := n.Grant(ctx, kv.Grant{TTL: time.Hour})
+		if !errors.Is(read, kv.ErrNoLeader) || !errors.Is(write, kv.ErrNoLeader) {
+			t.Errorf("requests on the follower: %v and %v, want %v", read, write, kv.ErrNoLeader)
+		}
+		disks[follower].Resize(1 << 40)
+		c.waitFor(func() error {
+			_, err := n.Put(t.Context(), "again", "x")
+			return err
+		})
 	})
 }
 
@@ -153,8 +155,9 @@ func TestLeaderWithSlowDisk(t *testing.T) {
 		"blocked": func(d *slowDisk) { d.blocked.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			testSlowDisk(t, slowDown)
+			virtualTime(t, func(t *testing.T) {
+				testSlowDisk(t, slowDown)
+			})
 		})
 	}
 }
@@ -182,6 +185,7 @@ func testSlowDisk(t *testing.T, slowDown func(*slowDisk)) {
 		writers.Go(func() {
 			for k := 0; ctx.Err() == nil; k++ {
 				_, _ = n.Put(ctx, fmt.Sprint("k", i), fmt.Sprint(k)) // can fail while the leader changes
+				time.Sleep(10 * time.Millisecond)
 			}
 		})
 	}

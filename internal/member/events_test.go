@@ -133,7 +133,7 @@ func checkFields(t *testing.T, event observe.Event, got, want map[string]any) {
 // TestStateEvents checks the events of leases, keys with a TTL, compactions, watches, log entries and the periodic
 // status.
 func TestStateEvents(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
 		n, l := openRecorded(t, new(vfs.Mem))
 		defer n.Close()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -227,7 +227,7 @@ func checkApplyEvents(t *testing.T, l *eventRecorder) {
 // TestStartEvents checks the events when a member forms a cluster, when it starts again, and when it stops because of an
 // unknown command.
 func TestStartEvents(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
 		files := new(vfs.Mem)
 		n, l := openRecorded(t, files)
 		must[kv.LeaseResult](t)(n.Grant(t.Context(), kv.Grant{ID: 7, TTL: time.Hour}))
@@ -276,7 +276,7 @@ func TestStartEvents(t *testing.T) {
 
 // TestDiskEvents checks the events of a disk that blocks, of a full disk, of snapshots and of backups.
 func TestDiskEvents(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
 		files := &slowDisk{unblock: make(chan struct{})}
 		files.Hook = files.sync
 		files.Capacity = 64 << 20
@@ -341,7 +341,7 @@ func TestRejectionEvents(t *testing.T) {
 	t.Parallel()
 	l := new(eventRecorder)
 	n := open(t, t.TempDir(), Observe(l.observer()), Limits(kv.Limits{RequestBytes: 1000}))
-	enableAuth(t, n)
+	enableAuthWith(t, n, kv.NewUser{Name: "root", Password: "secret"})
 	ctx := t.Context()
 	_, _ = n.CheckPassword(ctx, "root", "secret")
 	_, _ = n.CheckPassword(ctx, "root", "wrong")
@@ -408,44 +408,45 @@ func TestMembershipEvents(t *testing.T) {
 // TestTransportEvents checks the events of connections and elections, and of messages that are dropped while a member is
 // closed.
 func TestTransportEvents(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 3, fastElections(), SnapshotEvery(64<<10))
-	recorders := make([]*eventRecorder, 3)
-	var group sync.WaitGroup
-	for i := range c.nodes {
-		recorders[i] = new(eventRecorder)
-		group.Go(func() { c.start(i, Observe(recorders[i].observer())) })
-	}
-	group.Wait()
-	for i := range c.nodes {
-		c.waitReady(i)
-	}
-	leader := leaderIndex(c)
-	closed := (leader + 1) % 3
-	id := uint64(c.nodes[closed].id)
-	l := recorders[leader]
-	waitEvent(t, l, func(e observe.Transport) bool { return e.Kind == observe.RoundTrip && e.Peer == id && e.RoundTrip > 0 })
-	waitEvent(t, l, func(e observe.State) bool { return e.Role == "leader" && e.Before != "leader" })
-	waitEvent(t, recorders[closed], func(e observe.State) bool { return e.Role == "follower" && e.Leader == uint64(c.nodes[leader].id) })
-	c.close(closed)
-	waitEvent(t, l, func(e observe.Transport) bool { return e.Kind == observe.Disconnected && e.Peer == id })
-	value := string(make([]byte, 16<<10))
-	for i := range 100 {
-		must[kv.PutResult](t)(c.nodes[leader].Put(t.Context(), fmt.Sprint(i%3), value))
-	}
-	for range 2 { // the log retains the entries since the last snapshot but one
-		must[replica.SnapshotMeta](t)(c.nodes[leader].replica.Snapshot(t.Context()))
-		must[kv.PutResult](t)(c.nodes[leader].Put(t.Context(), "k", value))
-	}
-	waitEvent(t, l, func(e observe.Transport) bool { return e.Kind == observe.Dropped && e.Peer == id && e.Drops > 0 })
-	c.open(closed)
-	waitEvent(t, l, func(e observe.Transport) bool { return e.Kind == observe.Connected && e.Peer == id })
+	virtualTime(t, func(t *testing.T) {
+		c := newTestClusterOn(t, newVirtualNetwork(100*time.Microsecond), 3, fastElections(), SnapshotEvery(64<<10))
+		recorders := make([]*eventRecorder, 3)
+		var group sync.WaitGroup
+		for i := range c.nodes {
+			recorders[i] = new(eventRecorder)
+			group.Go(func() { c.start(i, Observe(recorders[i].observer())) })
+		}
+		group.Wait()
+		for i := range c.nodes {
+			c.waitReady(i)
+		}
+		leader := leaderIndex(c)
+		closed := (leader + 1) % 3
+		id := uint64(c.nodes[closed].id)
+		l := recorders[leader]
+		waitEvent(t, l, func(e observe.Transport) bool { return e.Kind == observe.RoundTrip && e.Peer == id && e.RoundTrip > 0 })
+		waitEvent(t, l, func(e observe.State) bool { return e.Role == "leader" && e.Before != "leader" })
+		waitEvent(t, recorders[closed], func(e observe.State) bool { return e.Role == "follower" && e.Leader == uint64(c.nodes[leader].id) })
+		c.close(closed)
+		waitEvent(t, l, func(e observe.Transport) bool { return e.Kind == observe.Disconnected && e.Peer == id })
+		value := string(make([]byte, 16<<10))
+		for i := range 100 {
+			must[kv.PutResult](t)(c.nodes[leader].Put(t.Context(), fmt.Sprint(i%3), value))
+		}
+		for range 2 { // the log retains the entries since the last snapshot but one
+			must[replica.SnapshotMeta](t)(c.nodes[leader].replica.Snapshot(t.Context()))
+			must[kv.PutResult](t)(c.nodes[leader].Put(t.Context(), "k", value))
+		}
+		waitEvent(t, l, func(e observe.Transport) bool { return e.Kind == observe.Dropped && e.Peer == id && e.Drops > 0 })
+		c.open(closed)
+		waitEvent(t, l, func(e observe.Transport) bool { return e.Kind == observe.Connected && e.Peer == id })
+	})
 }
 
 // TestLaggingWatchEvent checks the event of a watch that starts in the past and has more events to read than fit into
 // one read.
 func TestLaggingWatchEvent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
 		n, l := openRecorded(t, new(vfs.Mem))
 		defer n.Close()
 		const more = 10

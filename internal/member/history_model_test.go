@@ -49,34 +49,35 @@ func loseSegment(t *testing.T, c *testCluster, pattern string, pick func(n int) 
 }
 
 func TestResultsDescribeTheCluster(t *testing.T) {
-	t.Parallel()
-	ctx, c, key := t.Context(), unequalJournals(t), []byte("pw")
-	n, h := c.nodes[1], c.nodes[1].History()
-	first := succeeds[kv.PutResult](t)(n.Put(ctx, "pw", "secret")).Revision
-	at := historyOf(ctx, t, n, kv.HistoryQuery{}).Records[0].Time
-	poll.Until(t, "a later change", func() bool {
-		succeeds[kv.PutResult](t)(n.Put(ctx, "pw", "new"))
-		return historyOf(ctx, t, n, kv.HistoryQuery{}).Records[0].Time.After(at)
-	})
-	succeeds[kv.Header](t)(n.Compact(ctx, n.Status().Revision))
-	loseSegment(t, c, "main-*", func(int) int { return 0 })
-	s := undo.Join(n, h)
-	for name, result := range map[string]func() (any, error){
-		"records": func() (any, error) { return h.Records(ctx, kv.HistoryQuery{Key: key}) },
-		"audit":   func() (any, error) { return h.Records(ctx, kv.HistoryQuery{Audit: true}) },
-		"state":   func() (any, error) { return h.RangeAt(ctx, kv.PastRange{Key: key, Revision: first}) },
-		"time":    func() (any, error) { return h.RevisionAtTime(ctx, at) },
-		"diff":    func() (any, error) { return undo.Diff(ctx, s, undo.DiffRequest{Key: key, From: first}) },
-		"blame":   func() (any, error) { return undo.Blame(ctx, s, undo.BlameRequest{Key: key}) },
-		"undo":    func() (any, error) { return undo.PlanUndo(ctx, s, undo.UndoRequest{Revisions: []kv.Revision{first}}) },
-		"follow":  func() (any, error) { return undo.NewFollower(h, kv.HistoryQuery{}, undo.Position{}).Next(ctx) },
-	} {
-		poll.Until(t, name+" names the member with the records", func() bool { return strings.Contains(fmt.Sprint(result()), "member n1") })
-	}
-	succeeds[kv.PurgeResult](t)(h.Purge(ctx, key, nil))
-	poll.Until(t, "a purge finds no unknown key", func() bool {
-		_, err := h.Purge(ctx, []byte("typo"), nil)
-		return errors.Is(err, kv.ErrKeyNotFound)
+	virtualTime(t, func(t *testing.T) {
+		ctx, c, key := t.Context(), unequalJournals(t), []byte("pw")
+		n, h := c.nodes[1], c.nodes[1].History()
+		first := succeeds[kv.PutResult](t)(n.Put(ctx, "pw", "secret")).Revision
+		at := historyOf(ctx, t, n, kv.HistoryQuery{}).Records[0].Time
+		poll.Until(t, "a later change", func() bool {
+			succeeds[kv.PutResult](t)(n.Put(ctx, "pw", "new"))
+			return historyOf(ctx, t, n, kv.HistoryQuery{}).Records[0].Time.After(at)
+		})
+		succeeds[kv.Header](t)(n.Compact(ctx, n.Status().Revision))
+		loseSegment(t, c, "main-*", func(int) int { return 0 })
+		s := undo.Join(n, h)
+		for name, result := range map[string]func() (any, error){
+			"records": func() (any, error) { return h.Records(ctx, kv.HistoryQuery{Key: key}) },
+			"audit":   func() (any, error) { return h.Records(ctx, kv.HistoryQuery{Audit: true}) },
+			"state":   func() (any, error) { return h.RangeAt(ctx, kv.PastRange{Key: key, Revision: first}) },
+			"time":    func() (any, error) { return h.RevisionAtTime(ctx, at) },
+			"diff":    func() (any, error) { return undo.Diff(ctx, s, undo.DiffRequest{Key: key, From: first}) },
+			"blame":   func() (any, error) { return undo.Blame(ctx, s, undo.BlameRequest{Key: key}) },
+			"undo":    func() (any, error) { return undo.PlanUndo(ctx, s, undo.UndoRequest{Revisions: []kv.Revision{first}}) },
+			"follow":  func() (any, error) { return undo.NewFollower(h, kv.HistoryQuery{}, undo.Position{}).Next(ctx) },
+		} {
+			poll.Until(t, name+" names the member with the records", func() bool { return strings.Contains(fmt.Sprint(result()), "member n1") })
+		}
+		succeeds[kv.PurgeResult](t)(h.Purge(ctx, key, nil))
+		poll.Until(t, "a purge finds no unknown key", func() bool {
+			_, err := h.Purge(ctx, []byte("typo"), nil)
+			return errors.Is(err, kv.ErrKeyNotFound)
+		})
 	})
 }
 
@@ -228,37 +229,38 @@ func TestHistoryAgainstModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
-			t.Parallel()
-			c, r := unequalJournals(t), rand.New(rand.NewPCG(seed, 0))
-			succeeds[any](t)(nil, c.nodes[0].History().ChangeHistory(t.Context(), kv.HistoryChange{MaxBytes: new(int64(2 << 20))}))
-			m := &historyModel{t, []modelRevision{{}, {state: map[string]modelValue{}}}}
-			oneOf := func(all ...string) string { return all[r.IntN(len(all))] }
-			for step := range 300 {
-				i, author := r.IntN(2), oneOf("alice", "bob", "carol")
-				n, recent := c.nodes[i], max(1, m.latest()-kv.Revision(r.IntN(8)))
-				switch x := r.IntN(40); {
-				case step%30 == 29: // fills a segment, so that a gap can lie between records
-					noise := make([]byte, 70_000)
-					_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
-					m.edit(n, "program", map[string]string{fmt.Sprint("large", step): string(noise)})
-				case x < 13:
-					m.edit(n, author, map[string]string{oneOf("a", "b", "c"): oneOf("on", "off", ""), oneOf("a", "b"): oneOf("on", "off", "")})
-				case x < 17:
-					m.edit(n, "program", map[string]string{"heartbeat": oneOf("up", "up", "down")})
-				case x < 23:
-					m.undo(n, i == 0, author, 0)
-				case x < 31 && m.log[recent].author != "program":
-					m.undo(n, i == 0, author, recent)
-				case x < 34:
-					m.checkState(n, i == 0, 1+kv.Revision(r.Int64N(int64(m.latest()))))
-				case x < 37:
-					m.checkAudit(n, i == 0, oneOf(author, "program"))
-				case x < 38:
-					_, _ = n.Compact(t.Context(), m.latest()) // fails if it is compacted already
-				default:
-					loseSegment(t, c, oneOf("main-*", "busy-*"), r.IntN)
+			virtualTime(t, func(t *testing.T) {
+				c, r := unequalJournals(t), rand.New(rand.NewPCG(seed, 0))
+				succeeds[any](t)(nil, c.nodes[0].History().ChangeHistory(t.Context(), kv.HistoryChange{MaxBytes: new(int64(2 << 20))}))
+				m := &historyModel{t, []modelRevision{{}, {state: map[string]modelValue{}}}}
+				oneOf := func(all ...string) string { return all[r.IntN(len(all))] }
+				for step := range 300 {
+					i, author := r.IntN(2), oneOf("alice", "bob", "carol")
+					n, recent := c.nodes[i], max(1, m.latest()-kv.Revision(r.IntN(8)))
+					switch x := r.IntN(40); {
+					case step%30 == 29: // fills a segment, so that a gap can lie between records
+						noise := make([]byte, 70_000)
+						_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
+						m.edit(n, "program", map[string]string{fmt.Sprint("large", step): string(noise)})
+					case x < 13:
+						m.edit(n, author, map[string]string{oneOf("a", "b", "c"): oneOf("on", "off", ""), oneOf("a", "b"): oneOf("on", "off", "")})
+					case x < 17:
+						m.edit(n, "program", map[string]string{"heartbeat": oneOf("up", "up", "down")})
+					case x < 23:
+						m.undo(n, i == 0, author, 0)
+					case x < 31 && m.log[recent].author != "program":
+						m.undo(n, i == 0, author, recent)
+					case x < 34:
+						m.checkState(n, i == 0, 1+kv.Revision(r.Int64N(int64(m.latest()))))
+					case x < 37:
+						m.checkAudit(n, i == 0, oneOf(author, "program"))
+					case x < 38:
+						_, _ = n.Compact(t.Context(), m.latest()) // fails if it is compacted already
+					default:
+						loseSegment(t, c, oneOf("main-*", "busy-*"), r.IntN)
+					}
 				}
-			}
+			})
 		})
 	}
 }

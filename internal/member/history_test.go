@@ -47,73 +47,74 @@ func waitPublished(t *testing.T, n *Node) {
 
 func TestHistorySurvivesRestartAndReplacement(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
-	c := newTestCluster(t, 3, withHistory(), SnapshotEvery(16<<10))
-	c.openAll()
-	author := kv.Author{Interface: kv.InterfaceHTTP, Address: netip.MustParseAddr("192.0.2.1"), Name: "alice@laptop", Message: "why"}
-	began := time.Now().Truncate(time.Millisecond)
-	first := ok(c.nodes[1].Put(kv.WithAuthor(ctx, author), "app/a", "secret"))
-	for i := range 30 {
-		ok(c.nodes[i%3].Put(ctx, "app/a", strings.Repeat("x", 2000+i)))
-	}
-	last := ok(c.nodes[0].Put(ctx, "app/a", "last"))
-	succeeds[kv.Header](t)(c.nodes[0].Compact(ctx, last.Revision))
-	want := historyOf(ctx, t, c.nodes[0], kv.HistoryQuery{Key: []byte("app/a")})
-	if r := want.Records[31]; r.Author != author || r.Time.Before(began) || r.Time.After(time.Now()) || len(want.Gaps) > 0 {
-		t.Fatalf("first record %+v and gaps %v, want the author %+v", r, want.Gaps, author)
-	}
-	if got := want.Records[0].Author; got != (kv.Author{Interface: kv.InterfaceEmbedded}) {
-		t.Errorf("author of an embedded put: %+v", got)
-	}
+	virtualTime(t, func(t *testing.T) {
+		ctx, ok := t.Context(), succeeds[kv.PutResult](t)
+		c := newTestCluster(t, 3, withHistory(), SnapshotEvery(16<<10))
+		c.openAll()
+		author := kv.Author{Interface: kv.InterfaceHTTP, Address: netip.MustParseAddr("192.0.2.1"), Name: "alice@laptop", Message: "why"}
+		began := time.Now().Truncate(time.Millisecond)
+		first := ok(c.nodes[1].Put(kv.WithAuthor(ctx, author), "app/a", "secret"))
+		for i := range 30 {
+			ok(c.nodes[i%3].Put(ctx, "app/a", strings.Repeat("x", 2000+i)))
+		}
+		last := ok(c.nodes[0].Put(ctx, "app/a", "last"))
+		succeeds[kv.Header](t)(c.nodes[0].Compact(ctx, last.Revision))
+		want := historyOf(ctx, t, c.nodes[0], kv.HistoryQuery{Key: []byte("app/a")})
+		if r := want.Records[31]; r.Author != author || r.Time.Before(began) || r.Time.After(time.Now()) || len(want.Gaps) > 0 {
+			t.Fatalf("first record %+v and gaps %v, want the author %+v", r, want.Gaps, author)
+		}
+		if got := want.Records[0].Author; got != (kv.Author{Interface: kv.InterfaceEmbedded}) {
+			t.Errorf("author of an embedded put: %+v", got)
+		}
 
-	c.close(1)
-	c.open(1)
-	c.close(2)
-	if err := os.RemoveAll(c.dirs[2]); err != nil {
-		t.Fatal(err)
-	}
-	c.open(2, Rejoin())
-	c.waitFor(func() error {
-		for i, n := range c.nodes {
-			got, err := n.History().Records(ctx, kv.HistoryQuery{Key: []byte("app/a")})
-			if err != nil || len(got.Gaps) > 0 || !reflect.DeepEqual(got.Records, want.Records) {
-				return fmt.Errorf("%s has %d records, the gaps %v and the error %v", c.name(i), len(got.Records), got.Gaps, err)
+		c.close(1)
+		c.open(1)
+		c.close(2)
+		if err := os.RemoveAll(c.dirs[2]); err != nil {
+			t.Fatal(err)
+		}
+		c.open(2, Rejoin())
+		c.waitFor(func() error {
+			for i, n := range c.nodes {
+				got, err := n.History().Records(ctx, kv.HistoryQuery{Key: []byte("app/a")})
+				if err != nil || len(got.Gaps) > 0 || !reflect.DeepEqual(got.Records, want.Records) {
+					return fmt.Errorf("%s has %d records, the gaps %v and the error %v", c.name(i), len(got.Records), got.Gaps, err)
+				}
 			}
+			return nil
+		})
+		c.waitVoters(0, 1, 2)
+		old := kv.PastRange{Key: []byte("app/a"), Revision: first.Revision}
+		if got, err := c.nodes[2].History().RangeAt(ctx, old); err != nil || len(got.KVs) != 1 || string(got.KVs[0].Value) != "secret" {
+			t.Errorf("compacted revision on the new member: %+v, %v", got, err)
 		}
-		return nil
-	})
-	c.waitVoters(0, 1, 2)
-	old := kv.PastRange{Key: []byte("app/a"), Revision: first.Revision}
-	if got, err := c.nodes[2].History().RangeAt(ctx, old); err != nil || len(got.KVs) != 1 || string(got.KVs[0].Value) != "secret" {
-		t.Errorf("compacted revision on the new member: %+v, %v", got, err)
-	}
-	if _, err := c.nodes[2].Range(ctx, kv.Range{Key: old.Key, Revision: old.Revision}); !errors.Is(err, kv.ErrCompacted) {
-		t.Errorf("ordinary read of a compacted revision: %v", err)
-	}
-	c.waitFor(func() error { // the member copies these records after those of the keys
-		audit, err := c.nodes[2].History().Records(ctx, kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"})
-		removal := func(r kv.HistoryRecord) bool { return r.Admin.Action == "member remove" && r.Admin.Target == "n3" }
-		if !slices.ContainsFunc(audit.Records, removal) {
-			return fmt.Errorf("the audit lacks the removal of n3: %+v, %v", audit.Records, err)
+		if _, err := c.nodes[2].Range(ctx, kv.Range{Key: old.Key, Revision: old.Revision}); !errors.Is(err, kv.ErrCompacted) {
+			t.Errorf("ordinary read of a compacted revision: %v", err)
 		}
-		return nil
-	})
+		c.waitFor(func() error { // the member copies these records after those of the keys
+			audit, err := c.nodes[2].History().Records(ctx, kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"})
+			removal := func(r kv.HistoryRecord) bool { return r.Admin.Action == "member remove" && r.Admin.Target == "n3" }
+			if !slices.ContainsFunc(audit.Records, removal) {
+				return fmt.Errorf("the audit lacks the removal of n3: %+v, %v", audit.Records, err)
+			}
+			return nil
+		})
 
-	c.close(2)
-	var purged kv.PurgeResult
-	c.waitFor(func() (err error) { // until the two members have a leader
-		short, cancel := context.WithTimeout(ctx, 2*time.Second)
-		defer cancel()
-		if purged, err = c.nodes[0].History().Purge(short, old.Key, nil); err == nil && (len(purged.Pending) != 1 || purged.Pending[0].Name != "n3") {
-			return fmt.Errorf("pending members %+v, want n3", purged.Pending)
+		c.close(2)
+		var purged kv.PurgeResult
+		c.waitFor(func() (err error) { // until the two members have a leader
+			short, cancel := context.WithTimeout(ctx, 2*time.Second)
+			defer cancel()
+			if purged, err = c.nodes[0].History().Purge(short, old.Key, nil); err == nil && (len(purged.Pending) != 1 || purged.Pending[0].Name != "n3") {
+				return fmt.Errorf("pending members %+v, want n3", purged.Pending)
+			}
+			return err
+		})
+		c.open(2)
+		if got, err := c.nodes[2].History().RangeAt(ctx, old); err != nil || len(got.Unknown) != 1 || got.Unknown[0].Reason != kv.ValuePurged {
+			t.Errorf("purged value on the member that was absent: %+v, %v", got, err)
 		}
-		return err
 	})
-	c.open(2)
-	if got, err := c.nodes[2].History().RangeAt(ctx, old); err != nil || len(got.Unknown) != 1 || got.Unknown[0].Reason != kv.ValuePurged {
-		t.Errorf("purged value on the member that was absent: %+v, %v", got, err)
-	}
 }
 
 func TestHistoryPermissions(t *testing.T) {
@@ -248,18 +249,19 @@ func TestHistoryIsOffUntilEnabled(t *testing.T) {
 }
 
 func TestNewClusterNeedsAllMembersForHistory(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 2, fastElections(), withHistory(), func(c *Config) {
-		if c.Name == "n2" {
-			c.Hooks.Level = 1
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 2, fastElections(), withHistory(), func(c *Config) {
+			if c.Name == "n2" {
+				c.Hooks.Level = 1
+			}
+		})
+		c.openAll()
+		for _, n := range c.nodes {
+			if n.machine.History().Enabled || n.machine.ClusterLevel() != 1 {
+				t.Errorf("%s has history or level %d, although a member has level 1", n.Name(), n.machine.ClusterLevel())
+			}
 		}
 	})
-	c.openAll()
-	for _, n := range c.nodes {
-		if n.machine.History().Enabled || n.machine.ClusterLevel() != 1 {
-			t.Errorf("%s has history or level %d, although a member has level 1", n.Name(), n.machine.ClusterLevel())
-		}
-	}
 }
 
 func TestHistoryAfterRecoveryAndRestore(t *testing.T) {
@@ -290,130 +292,133 @@ func TestHistoryAfterRecoveryAndRestore(t *testing.T) {
 
 // A member that was behind does not know what the others have written.
 func TestSkippedRevisionsAreAGap(t *testing.T) {
-	t.Parallel()
-	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
-	c := newTestCluster(t, 3, withHistory())
-	c.openAll()
-	key := []byte("password")
-	known := ok(c.nodes[0].Put(ctx, string(key), "old")).Revision
-	var saved bytes.Buffer
-	if err := c.nodes[0].Backup(ctx, &saved); err != nil {
-		t.Fatal(err)
-	}
-	c.close(0)
-	time.Sleep(2 * time.Millisecond) // the resolution of the recorded times
-	lost := ok(c.nodes[1].Put(ctx, string(key), "lost")).Revision
-	lostAt := time.Now()
-	followed := succeeds[undo.Batch](t)(undo.NewFollower(c.nodes[1].History(), kv.HistoryQuery{}, undo.Position{}).Next(ctx)).Position
-	c.close(1)
-	c.close(2)
-	time.Sleep(2 * time.Millisecond)
-	recoveredAt := time.Now()
-	next := succeeds[backup.Recovered](t)(backup.Recover(c.dirs[0], recoveredAt)).Status.Revision
-	restored := filepath.Join(t.TempDir(), "data")
-	succeeds[backup.Restored](t)(backup.Restore(restored, &saved, backup.Plan{Bump: 1000}))
+	virtualTime(t, func(t *testing.T) {
+		ctx, ok := t.Context(), succeeds[kv.PutResult](t)
+		c := newTestCluster(t, 3, withHistory())
+		c.openAll()
+		key := []byte("password")
+		known := ok(c.nodes[0].Put(ctx, string(key), "old")).Revision
+		var saved bytes.Buffer
+		if err := c.nodes[0].Backup(ctx, &saved); err != nil {
+			t.Fatal(err)
+		}
+		c.close(0)
+		time.Sleep(2 * time.Millisecond) // the resolution of the recorded times
+		lost := ok(c.nodes[1].Put(ctx, string(key), "lost")).Revision
+		lostAt := time.Now()
+		followed := succeeds[undo.Batch](t)(undo.NewFollower(c.nodes[1].History(), kv.HistoryQuery{}, undo.Position{}).Next(ctx)).Position
+		c.close(1)
+		c.close(2)
+		time.Sleep(2 * time.Millisecond)
+		recoveredAt := time.Now()
+		next := succeeds[backup.Recovered](t)(backup.Recover(c.dirs[0], recoveredAt)).Status.Revision
+		restored := filepath.Join(t.TempDir(), "data")
+		succeeds[backup.Restored](t)(backup.Restore(restored, &saved, backup.Plan{Bump: 1000}))
 
-	recovered := open(t, c.dirs[0]).History()
-	for reason, h := range map[kv.GapReason]kv.History{kv.GapLost: recovered, kv.GapDisabled: open(t, restored).History()} {
-		got, err := h.RangeAt(ctx, kv.PastRange{Key: key, Revision: lost})
-		if err != nil || len(got.KVs) > 0 || len(got.Unknown) != 1 || len(got.Gaps) != 1 || got.Gaps[0].Reason != reason {
-			t.Errorf("%v: lost revision: %+v, %v", reason, got, err)
+		recovered := open(t, c.dirs[0]).History()
+		for reason, h := range map[kv.GapReason]kv.History{kv.GapLost: recovered, kv.GapDisabled: open(t, restored).History()} {
+			got, err := h.RangeAt(ctx, kv.PastRange{Key: key, Revision: lost})
+			if err != nil || len(got.KVs) > 0 || len(got.Unknown) != 1 || len(got.Gaps) != 1 || got.Gaps[0].Reason != reason {
+				t.Errorf("%v: lost revision: %+v, %v", reason, got, err)
+			}
+			follower, reported := undo.NewFollower(h, kv.HistoryQuery{}, followed), []kv.HistoryGap(nil)
+			for more := true; more; {
+				b := succeeds[undo.Batch](t)(follower.Next(ctx))
+				reported, more = append(reported, b.Gaps...), b.More
+			}
+			if len(reported) != 1 || reported[0].Reason != reason {
+				t.Errorf("%v: a follower from before reports the gaps %v", reason, reported)
+			}
+			if rev, err := h.RevisionAtTime(ctx, lostAt); !errors.Is(err, kv.ErrHistoryGap) {
+				t.Errorf("%v: time of the lost revision: %d, %v", reason, rev, err)
+			}
+			if page, err := h.Records(ctx, kv.HistoryQuery{Revisions: []kv.Revision{lost}}); err != nil || len(page.Gaps) != 1 {
+				t.Errorf("%v: record of the lost revision: %+v, %v", reason, page, err)
+			}
 		}
-		follower, reported := undo.NewFollower(h, kv.HistoryQuery{}, followed), []kv.HistoryGap(nil)
-		for more := true; more; {
-			b := succeeds[undo.Batch](t)(follower.Next(ctx))
-			reported, more = append(reported, b.Gaps...), b.More
+		for _, rev := range []kv.Revision{known, next} {
+			if got, err := recovered.RangeAt(ctx, kv.PastRange{Key: key, Revision: rev}); err != nil || len(got.KVs) != 1 || len(got.Gaps) > 0 {
+				t.Errorf("revision %d: %+v, %v", rev, got, err)
+			}
 		}
-		if len(reported) != 1 || reported[0].Reason != reason {
-			t.Errorf("%v: a follower from before reports the gaps %v", reason, reported)
+		if rev, err := recovered.RevisionAtTime(ctx, time.Now()); err != nil || rev != next {
+			t.Errorf("current revision %d, %v; want %d", rev, err, next)
 		}
-		if rev, err := h.RevisionAtTime(ctx, lostAt); !errors.Is(err, kv.ErrHistoryGap) {
-			t.Errorf("%v: time of the lost revision: %d, %v", reason, rev, err)
+		audit := succeeds[kv.HistoryPage](t)(recovered.Records(ctx, kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"}))
+		if !slices.ContainsFunc(audit.Records, func(r kv.HistoryRecord) bool {
+			return r.Admin.Action == "member remove" && r.Time.UnixMilli() == recoveredAt.UnixMilli()
+		}) {
+			t.Errorf("the audit lacks the removals at %v: %+v", recoveredAt, audit.Records)
 		}
-		if page, err := h.Records(ctx, kv.HistoryQuery{Revisions: []kv.Revision{lost}}); err != nil || len(page.Gaps) != 1 {
-			t.Errorf("%v: record of the lost revision: %+v, %v", reason, page, err)
-		}
-	}
-	for _, rev := range []kv.Revision{known, next} {
-		if got, err := recovered.RangeAt(ctx, kv.PastRange{Key: key, Revision: rev}); err != nil || len(got.KVs) != 1 || len(got.Gaps) > 0 {
-			t.Errorf("revision %d: %+v, %v", rev, got, err)
-		}
-	}
-	if rev, err := recovered.RevisionAtTime(ctx, time.Now()); err != nil || rev != next {
-		t.Errorf("current revision %d, %v; want %d", rev, err, next)
-	}
-	audit := succeeds[kv.HistoryPage](t)(recovered.Records(ctx, kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"}))
-	if !slices.ContainsFunc(audit.Records, func(r kv.HistoryRecord) bool {
-		return r.Admin.Action == "member remove" && r.Time.UnixMilli() == recoveredAt.UnixMilli()
-	}) {
-		t.Errorf("the audit lacks the removals at %v: %+v", recoveredAt, audit.Records)
-	}
+	})
 }
 
 // Without new revisions, the gap of a recovery has only a period.
 func TestRecoveryThatKeepsRevisionIsAGap(t *testing.T) {
-	t.Parallel()
-	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
-	c := newTestCluster(t, 2, withHistory())
-	c.openAll()
-	known := ok(c.nodes[0].Put(ctx, "a", "old")).Revision
-	c.close(1)
-	c.close(0)
-	succeeds[backup.Recovered](t)(backup.Recover(c.dirs[0], time.Time{}))
-	n := open(t, c.dirs[0])
-	gaps := historyOf(ctx, t, n, kv.HistoryQuery{Key: []byte("a")}).Gaps
-	if len(gaps) != 1 || gaps[0].Reason != kv.GapLost || gaps[0].From != known+1 || gaps[0].To != known ||
-		!strings.HasPrefix(gaps[0].String(), "any changes after revision 2 ") {
-		t.Errorf("gaps %+v, want one after revision %d", gaps, known)
-	}
-	store := undo.Join(n, n.History())
-	if _, err := undo.PlanUndo(ctx, store, undo.UndoRequest{}); !errors.Is(err, kv.ErrHistoryGap) {
-		t.Errorf("undo of the last change, which can be lost: %v", err)
-	}
-	next := ok(n.Put(ctx, "a", "new")).Revision
-	for _, r := range []undo.UndoRequest{{}, {Revisions: []kv.Revision{known, next}}, {Key: []byte("a"), To: known}} {
-		if plan, err := undo.PlanUndo(ctx, store, r); err != nil || len(plan.Gaps) > 0 || len(plan.Changes) != 1 {
-			t.Errorf("undo %+v: %+v, %v", r, plan, err)
+	virtualTime(t, func(t *testing.T) {
+		ctx, ok := t.Context(), succeeds[kv.PutResult](t)
+		c := newTestCluster(t, 2, withHistory())
+		c.openAll()
+		known := ok(c.nodes[0].Put(ctx, "a", "old")).Revision
+		c.close(1)
+		c.close(0)
+		succeeds[backup.Recovered](t)(backup.Recover(c.dirs[0], time.Time{}))
+		n := open(t, c.dirs[0])
+		gaps := historyOf(ctx, t, n, kv.HistoryQuery{Key: []byte("a")}).Gaps
+		if len(gaps) != 1 || gaps[0].Reason != kv.GapLost || gaps[0].From != known+1 || gaps[0].To != known ||
+			!strings.HasPrefix(gaps[0].String(), "any changes after revision 2 ") {
+			t.Errorf("gaps %+v, want one after revision %d", gaps, known)
 		}
-	}
+		store := undo.Join(n, n.History())
+		if _, err := undo.PlanUndo(ctx, store, undo.UndoRequest{}); !errors.Is(err, kv.ErrHistoryGap) {
+			t.Errorf("undo of the last change, which can be lost: %v", err)
+		}
+		next := ok(n.Put(ctx, "a", "new")).Revision
+		for _, r := range []undo.UndoRequest{{}, {Revisions: []kv.Revision{known, next}}, {Key: []byte("a"), To: known}} {
+			if plan, err := undo.PlanUndo(ctx, store, r); err != nil || len(plan.Gaps) > 0 || len(plan.Changes) != 1 {
+				t.Errorf("undo %+v: %+v, %v", r, plan, err)
+			}
+		}
+	})
 }
 
 func TestRemovalKeepsLastCopyOfHistory(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
-	c := newTestCluster(t, 2, fastElections(), withHistory())
-	c.openAll()
-	succeeds[kv.Header](t)(c.nodes[1].Compact(ctx, ok(c.nodes[1].Put(ctx, "a", "1")).Revision))
-	if err := c.nodes[1].Backup(ctx, io.Discard); err != nil { // writes a snapshot, so that no replay restores the journal
-		t.Fatal(err)
-	}
-	historyOf(ctx, t, c.nodes[0], kv.HistoryQuery{})
-	c.close(1)
-	// The second member loses its journal, and cannot copy the file of the first.
-	file, aside := succeeds[[]string](t)(filepath.Glob(filepath.Join(c.dirs[0], "history", "main-*")))[0], filepath.Join(c.dirs[0], "aside")
-	if err := errors.Join(os.Rename(file, aside), os.RemoveAll(filepath.Join(c.dirs[1], "history"))); err != nil {
-		t.Fatal(err)
-	}
-	c.open(1)
-	c.waitFor(func() error { return c.nodes[1].barrier(ctx, kv.Strong) })
-	for _, n := range c.nodes {
-		var err error
-		poll.Until(t, "a result before the deadline", func() bool {
-			short, cancel := context.WithTimeout(ctx, time.Second) // a member that responds later counts as stopped
-			defer cancel()
-			err = n.RemoveMember(short, c.nodes[0].id)
-			return !errors.Is(err, context.DeadlineExceeded)
-		})
-		if kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "history") {
-			t.Fatalf("%s removes the only copy: %v", n.Name(), err)
+	virtualTime(t, func(t *testing.T) {
+		ctx, ok := t.Context(), succeeds[kv.PutResult](t)
+		c := newTestCluster(t, 2, fastElections(), withHistory())
+		c.openAll()
+		succeeds[kv.Header](t)(c.nodes[1].Compact(ctx, ok(c.nodes[1].Put(ctx, "a", "1")).Revision))
+		if err := c.nodes[1].Backup(ctx, io.Discard); err != nil { // writes a snapshot, so that no replay restores the journal
+			t.Fatal(err)
 		}
-	}
-	if err := os.Rename(aside, file); err != nil {
-		t.Fatal(err)
-	}
-	c.waitFor(func() error { return kv.Retire(ctx, c.nodes[1], c.nodes[0].id) })
-	if page := historyOf(ctx, t, c.nodes[1], kv.HistoryQuery{}); len(page.Records) != 1 || len(page.Gaps) > 0 {
-		t.Errorf("records %+v and gaps %v after the removal", page.Records, page.Gaps)
-	}
+		historyOf(ctx, t, c.nodes[0], kv.HistoryQuery{})
+		c.close(1)
+		// The second member loses its journal, and cannot copy the file of the first.
+		file, aside := succeeds[[]string](t)(filepath.Glob(filepath.Join(c.dirs[0], "history", "main-*")))[0], filepath.Join(c.dirs[0], "aside")
+		if err := errors.Join(os.Rename(file, aside), os.RemoveAll(filepath.Join(c.dirs[1], "history"))); err != nil {
+			t.Fatal(err)
+		}
+		c.open(1)
+		c.waitFor(func() error { return c.nodes[1].barrier(ctx, kv.Strong) })
+		for _, n := range c.nodes {
+			var err error
+			poll.Until(t, "a result before the deadline", func() bool {
+				short, cancel := context.WithTimeout(ctx, time.Second) // a member that responds later counts as stopped
+				defer cancel()
+				err = n.RemoveMember(short, c.nodes[0].id)
+				return !errors.Is(err, context.DeadlineExceeded)
+			})
+			if kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "history") {
+				t.Fatalf("%s removes the only copy: %v", n.Name(), err)
+			}
+		}
+		if err := os.Rename(aside, file); err != nil {
+			t.Fatal(err)
+		}
+		c.waitFor(func() error { return kv.Retire(ctx, c.nodes[1], c.nodes[0].id) })
+		if page := historyOf(ctx, t, c.nodes[1], kv.HistoryQuery{}); len(page.Records) != 1 || len(page.Gaps) > 0 {
+			t.Errorf("records %+v and gaps %v after the removal", page.Records, page.Gaps)
+		}
+	})
 }

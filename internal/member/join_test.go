@@ -12,7 +12,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -27,45 +26,47 @@ func TestJoinExisting(t *testing.T) {
 }
 
 func testJoinExisting(t *testing.T, learner bool) {
-	c := newTestCluster(t, 2, OperatorManaged())
-	addr := c.peers["n2"]
-	c.peers = map[string]string{"n1": c.peers["n1"]}
-	c.open(0)
-	c.peers = map[string]string{"n1": c.peers["n1"], "n2": addr}
-	checkRejected(t, c.tryOpen(1, JoinExisting()), "no member was added")
-	added, err := c.nodes[0].AddMember(t.Context(), kv.Member{PeerAddrs: []string{addr}, Learner: learner})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.open(1, JoinExisting())
-	got := c.nodes[1].Status()
-	if got.Member != added.ID {
-		t.Errorf("the member has the ID %v, want the added ID %v", got.Member, added.ID)
-	}
-	if isLearner := got.Role == kv.LearnerRole; isLearner != learner {
-		t.Errorf("role %v: learner %t, want %t", got.Role, isLearner, learner)
-	}
-	c.waitFor(func() error { // the leader can change on a busy machine
-		_, err := c.nodes[1].Put(t.Context(), "a", "1")
-		return err
-	})
-	c.close(1)
-	c.open(1, JoinExisting()) // ignored, because the member has data
-	if learner {
-		// A new leader may not know yet that the learner has all entries.
-		c.waitFor(func() error { return c.nodes[0].PromoteMember(t.Context(), added.ID) })
-	}
-	c.waitFor(func() error { // the member sets its own name
-		for _, m := range c.nodes[0].machine.Members() {
-			if m.Name == "" {
-				return fmt.Errorf("member %v has no name", m.ID)
-			}
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 2, OperatorManaged())
+		addr := c.peers["n2"]
+		c.peers = map[string]string{"n1": c.peers["n1"]}
+		c.open(0)
+		c.peers = map[string]string{"n1": c.peers["n1"], "n2": addr}
+		checkRejected(t, c.tryOpen(1, JoinExisting()), "no member was added")
+		added, err := c.nodes[0].AddMember(t.Context(), kv.Member{PeerAddrs: []string{addr}, Learner: learner})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		c.open(1, JoinExisting())
+		got := c.nodes[1].Status()
+		if got.Member != added.ID {
+			t.Errorf("the member has the ID %v, want the added ID %v", got.Member, added.ID)
+		}
+		if isLearner := got.Role == kv.LearnerRole; isLearner != learner {
+			t.Errorf("role %v: learner %t, want %t", got.Role, isLearner, learner)
+		}
+		c.waitFor(func() error {
+			_, err := c.nodes[1].Put(t.Context(), "a", "1")
+			return err
+		})
+		c.close(1)
+		c.open(1, JoinExisting()) // ignored, because the member has data
+		if learner {
+			// A new leader may not know yet that the learner has all entries.
+			c.waitFor(func() error { return c.nodes[0].PromoteMember(t.Context(), added.ID) })
+		}
+		c.waitFor(func() error { // the member sets its own name
+			for _, m := range c.nodes[0].machine.Members() {
+				if m.Name == "" {
+					return fmt.Errorf("member %v has no name", m.ID)
+				}
+			}
+			return nil
+		})
+		c.close(1)
+		c.dirs[1] += "-lost"
+		checkRejected(t, c.tryOpen(1, JoinExisting()), "already been bootstrapped")
 	})
-	c.close(1)
-	c.dirs[1] += "-lost"
-	checkRejected(t, c.tryOpen(1, JoinExisting()), "already been bootstrapped")
 }
 
 // checkRejected checks that the cluster has rejected a process with an error that contains want.
@@ -92,12 +93,13 @@ func (c *testCluster) tryOpen(i int, more ...Option) error {
 
 // TestOperatorManaged checks that a member without its data directory does not join again by itself.
 func TestOperatorManaged(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 3, OperatorManaged(), ClusterToken("red"))
-	c.openAll()
-	c.close(2)
-	c.dirs[2] += "-lost"
-	checkRejected(t, c.tryOpen(2), "already been bootstrapped")
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, OperatorManaged(), ClusterToken("red"))
+		c.openAll()
+		c.close(2)
+		c.dirs[2] += "-lost"
+		checkRejected(t, c.tryOpen(2), "already been bootstrapped")
+	})
 }
 
 // reopenableListener is a listener with the method Again that [Config.reopenListener] calls.
@@ -116,7 +118,7 @@ func (l reopenableListener) Again() (net.Listener, error) {
 func TestJoinAfterBootstrap(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	c := newTestCluster(t, 5, OperatorManaged())
+	c := newTestClusterOn(t, realNetwork{t}, 5, slowElections(), OperatorManaged())
 	var group sync.WaitGroup
 	for i := range 3 {
 		group.Go(func() { c.start(i) })
@@ -141,31 +143,32 @@ func TestJoinAfterBootstrap(t *testing.T) {
 // TestJoinAfterRemovalOfInterruptedJoin starts a member that has crashed before it saved its admission, and that the cluster
 // has removed since then.
 func TestJoinAfterRemovalOfInterruptedJoin(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 1)
-	c.openAll()
-	addr, dir := loopback.For(t), t.TempDir()
-	admitted := kv.Member{ID: 7, Name: "n2", PeerAddrs: []string{addr}, Learner: true}
-	if _, err := c.nodes[0].admitMember(t.Context(), joinRequest{admitted}); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.nodes[0].RemoveMember(t.Context(), admitted.ID); err != nil {
-		t.Fatal(err)
-	}
-	if err := memberfile.Save(vfs.OS(), dir, memberfile.File{ID: uint64(admitted.ID), Name: admitted.Name}); err != nil {
-		t.Fatal(err)
-	}
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 1)
+		c.openAll()
+		addr, dir := c.net.newAddr(), t.TempDir()
+		admitted := kv.Member{ID: 7, Name: "n2", PeerAddrs: []string{addr}, Learner: true}
+		if _, err := c.nodes[0].admitMember(t.Context(), joinRequest{admitted}); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.nodes[0].RemoveMember(t.Context(), admitted.ID); err != nil {
+			t.Fatal(err)
+		}
+		if err := memberfile.Save(vfs.OS(), dir, memberfile.File{ID: uint64(admitted.ID), Name: admitted.Name}); err != nil {
+			t.Fatal(err)
+		}
 
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	n, err := openWith(ctx, dir, Name("n2"), Peers(addr, map[string]string{"n1": c.peers["n1"], "n2": addr}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
-	if err := n.Ready(ctx); err != nil || n.id == admitted.ID {
-		t.Errorf("the member runs with the ID %v (error: %v), want a new ID", n.id, err)
-	}
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		n, err := openWith(ctx, dir, Name("n2"), Peers(addr, map[string]string{"n1": c.peers["n1"], "n2": addr}), c.net.attach)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		if err := n.Ready(ctx); err != nil || n.id == admitted.ID {
+			t.Errorf("the member runs with the ID %v (error: %v), want a new ID", n.id, err)
+		}
+	})
 }
 
 // TestJoinExistingWithoutPeers checks that a member cannot join a cluster if its list contains no other member.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -15,7 +14,7 @@ import (
 
 // TestRenewalDelay checks that a renewal waits only if the caller allows it and the lease has enough time left.
 func TestRenewalDelay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
 		n, _ := openRecorded(t, new(vfs.Mem))
 		defer n.Close()
 		const ttl = 30 * time.Second
@@ -40,28 +39,30 @@ func TestRenewalDelay(t *testing.T) {
 
 // The keys that are due together exceed the size of a command. The limits are the defaults of "concord etcd".
 func TestLeasesExpireAfterManyLongKeysWithTTL(t *testing.T) {
-	n := open(t, t.TempDir(), Limits(kv.Limits{KeyBytes: 64 << 10, RequestBytes: 1536 << 10, Ops: 128}))
-	for batch := range 10 { // 1,000 keys of 3 KB
-		var txn kv.Txn
-		for i := range 100 {
-			key := fmt.Sprintf("%d-%d-%s", batch, i, strings.Repeat("k", 3000))
-			txn.Success = append(txn.Success, kv.Op{Kind: kv.OpPut, Key: []byte(key), TTL: time.Hour})
+	virtualTime(t, func(t *testing.T) {
+		n := open(t, t.TempDir(), Limits(kv.Limits{KeyBytes: 64 << 10, RequestBytes: 1536 << 10, Ops: 128}))
+		for batch := range 10 { // 1,000 keys of 3 KB
+			var txn kv.Txn
+			for i := range 100 {
+				key := fmt.Sprintf("%d-%d-%s", batch, i, strings.Repeat("k", 3000))
+				txn.Success = append(txn.Success, kv.Op{Kind: kv.OpPut, Key: []byte(key), TTL: time.Hour})
+			}
+			if _, err := n.Txn(t.Context(), txn); err != nil {
+				t.Fatal(err)
+			}
 		}
-		if _, err := n.Txn(t.Context(), txn); err != nil {
+		now, _ := hooks{n}.ClusterTime()
+		n.replica.AdvanceTime(now + 2*time.Hour.Milliseconds())
+		lease, err := n.Grant(t.Context(), kv.Grant{TTL: time.Second})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	now, _ := hooks{n}.ClusterTime()
-	n.replica.AdvanceTime(now + 2*time.Hour.Milliseconds())
-	lease, err := n.Grant(t.Context(), kv.Grant{TTL: time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, func() error {
-		_, err := n.TimeToLive(t.Context(), lease.ID, false)
-		if keys := n.Status().Keys; !errors.Is(err, kv.ErrLeaseNotFound) || keys > 0 {
-			return fmt.Errorf("%d expired keys remain, and the lease has the error %w", keys, err)
-		}
-		return nil
+		eventually(t, func() error {
+			_, err := n.TimeToLive(t.Context(), lease.ID, false)
+			if keys := n.Status().Keys; !errors.Is(err, kv.ErrLeaseNotFound) || keys > 0 {
+				return fmt.Errorf("%d expired keys remain, and the lease has the error %w", keys, err)
+			}
+			return nil
+		})
 	})
 }

@@ -34,30 +34,31 @@ func TestAdvertisedPeerAddr(t *testing.T) {
 // TestConcurrentMemberChanges checks that changes of the member list are all made if they are requested at the
 // same time, also while a new leader is elected.
 func TestConcurrentMemberChanges(t *testing.T) {
-	t.Parallel()
-	nodes := openCluster(t, 3)
-	if err := nodes[0].MoveLeader(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
-	const perMember = 2
-	results := make(chan error, perMember*len(nodes))
-	for i := range cap(results) {
-		go func() {
-			m := kv.Member{Name: fmt.Sprint("learner", i), Learner: true, PeerAddrs: []string{fmt.Sprintf("192.0.2.%d:1", i+1)}}
-			_, err := nodes[i%len(nodes)].AddMember(t.Context(), m)
-			results <- err
-		}()
-	}
-	for range cap(results) {
-		if err := <-results; err != nil {
-			t.Error(err)
+	virtualTime(t, func(t *testing.T) {
+		nodes := openCluster(t, 3)
+		if err := nodes[0].MoveLeader(t.Context(), 0); err != nil {
+			t.Fatal(err)
 		}
-	}
-	members, err := nodes[0].Members(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if want := len(nodes) + cap(results); len(members) != want {
-		t.Errorf("%d members, want %d", len(members), want)
-	}
+		const perMember = 2
+		results := make(chan error, perMember*len(nodes))
+		for i := range cap(results) {
+			go func() {
+				m := kv.Member{Name: fmt.Sprint("learner", i), Learner: true, PeerAddrs: []string{fmt.Sprintf("192.0.2.%d:1", i+1)}}
+				_, err := nodes[i%len(nodes)].AddMember(t.Context(), m)
+				results <- err
+			}()
+		}
+		for range cap(results) {
+			if err := <-results; err != nil {
+				t.Error(err)
+			}
+		}
+		members, err := nodes[0].Members(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if want := len(nodes) + cap(results); len(members) != want {
+			t.Errorf("%d members, want %d", len(members), want)
+		}
+	})
 }

@@ -1,19 +1,15 @@
 package member
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cluster/memnet"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -24,8 +20,6 @@ import (
 // memoryCluster runs in virtual time. Each member has the smallest memory limit.
 type memoryCluster struct {
 	*testCluster
-	net   *memnet.Network
-	start time.Time
 	disks []vfs.Mem
 	heaps []atomic.Int64 // the memory that each member uses in addition to its state
 }
@@ -38,18 +32,11 @@ const (
 
 func inMemoryCluster(t *testing.T, size int, test func(*testing.T, *memoryCluster)) {
 	need.Long(t)
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := &memoryCluster{
-			testCluster: &testCluster{t: t, peers: map[string]string{}, nodes: make([]*Node, size), dirs: slices.Repeat([]string{"data"}, size)},
-			net:         memnet.New(), start: time.Now(), disks: make([]vfs.Mem, size), heaps: make([]atomic.Int64, size),
-		}
-		for i := range size {
-			c.peers[c.name(i)] = c.name(i) + ":2380"
-		}
+	virtualTime(t, func(t *testing.T) {
+		c := &memoryCluster{testCluster: newTestCluster(t, size), disks: make([]vfs.Mem, size), heaps: make([]atomic.Int64, size)}
+		c.dirs = slices.Repeat([]string{"data"}, size)
 		var group sync.WaitGroup
 		for i := range size {
-			t.Cleanup(func() { c.close(i) })
 			group.Go(func() { c.run(i) })
 		}
 		group.Wait()
@@ -63,18 +50,13 @@ func inMemoryCluster(t *testing.T, size int, test func(*testing.T, *memoryCluste
 }
 
 func (c *memoryCluster) run(i int, more ...Option) {
-	c.testCluster.start(i, append(c.environment(i), more...)...)
+	c.start(i, append(c.environment(i), more...)...)
 }
 
 func (c *memoryCluster) environment(i int) []Option {
-	addr := c.peers[c.name(i)]
 	return []Option{
-		Timing(20*time.Millisecond, 200*time.Millisecond), SnapshotEvery(4 << 20), PeerListener(c.net.Listen(addr)),
+		Timing(20*time.Millisecond, 200*time.Millisecond), SnapshotEvery(4 << 20), withDefaultLogFiles,
 		withFS(&c.disks[i]), MemoryLimit(memlimit.Min), withHeap(c.heaps[i].Load),
-		func(cfg *Config) {
-			cfg.Hooks.Dial = func(ctx context.Context, to string) (net.Conn, error) { return c.net.Dial(ctx, addr, to) }
-			cfg.Hooks.Now = func() int64 { return int64(time.Since(c.start)) }
-		},
 	}
 }
 

@@ -108,6 +108,12 @@ func Logger(l *slog.Logger) Option { return func(c *Config) { c.Logger = l } }
 // withFS replaces the file system of a member.
 func withFS(fs vfs.FS) Option { return func(c *Config) { c.Hooks.Files = fs } }
 
+// withSmallLogFiles makes a start faster. By default, a member fills megabytes of its log with zeros, and reads them again.
+func withSmallLogFiles(c *Config) { c.Hooks.SegmentSize = 256 << 10 }
+
+// withDefaultLogFiles reverts withSmallLogFiles.
+func withDefaultLogFiles(c *Config) { c.Hooks.SegmentSize = 0 }
+
 // withLevel sets the cluster level that a member supports.
 func withLevel(level uint32) Option { return func(c *Config) { c.Hooks.Level = level } }
 

@@ -26,9 +26,10 @@ func overviewOf(t *testing.T, n *Node) kv.Overview {
 }
 
 // TestOverview checks the overview of a cluster of three members, and after one and two members were closed.
+// It needs real time, because the overview must contain the duration of a disk write.
 func TestOverview(t *testing.T) {
 	t.Parallel()
-	c := newTestCluster(t, 3)
+	c := newTestClusterOn(t, realNetwork{t}, 3, slowElections())
 	c.openAll()
 	for range 50 {
 		if _, err := c.nodes[0].Put(t.Context(), "a", "1"); err != nil {
@@ -141,93 +142,95 @@ func TestOverviewOfOneMember(t *testing.T) {
 
 // TestLeave checks that the leader can leave a cluster of three members.
 func TestLeave(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 3)
-	c.openAll()
-	i := leaderIndex(c)
-	leader := c.nodes[i]
-	c.waitFor(func() error { return leader.Leave(t.Context()) })
-	select {
-	case <-leader.Done():
-	default:
-		t.Error("the member still runs after Leave has returned")
-	}
-	checkErr(t, "error of the member", leader.Err(), nil)
-	c.close(i)
-	_, err := openWith(t.Context(), c.dirs[i], c.options(i)...)
-	checkErr(t, "open the data directory again", err, ErrRemoved)
-	for _, n := range c.nodes {
-		if n == nil {
-			continue
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3)
+		c.openAll()
+		i := leaderIndex(c)
+		leader := c.nodes[i]
+		c.waitFor(func() error { return leader.Leave(t.Context()) })
+		select {
+		case <-leader.Done():
+		default:
+			t.Error("the member still runs after Leave has returned")
 		}
-		if _, err := n.Put(t.Context(), "a", "1"); err != nil {
-			t.Error(err)
+		checkErr(t, "error of the member", leader.Err(), nil)
+		c.close(i)
+		_, err := openWith(t.Context(), c.dirs[i], c.options(i)...)
+		checkErr(t, "open the data directory again", err, ErrRemoved)
+		for _, n := range c.nodes {
+			if n == nil {
+				continue
+			}
+			if _, err := n.Put(t.Context(), "a", "1"); err != nil {
+				t.Error(err)
+			}
+			c.waitFor(func() error {
+				o := overviewOf(t, n)
+				return checkSummary(&o, "2 of 2 voters, survives 0 failures")
+			})
 		}
-		c.waitFor(func() error {
-			o := overviewOf(t, n)
-			return checkSummary(&o, "2 of 2 voters, survives 0 failures")
-		})
-	}
+	})
 }
 
 // TestFollow checks that Follow reports changes of the leader and of the member list, and reports no state twice.
 func TestFollow(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 3)
-	c.openAll()
-	n := c.nodes[0]
-	var mu sync.Mutex
-	var views []kv.MembershipView
-	var ended sync.WaitGroup
-	ended.Go(func() {
-		for v := range n.Follow(t.Context()) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3)
+		c.openAll()
+		n := c.nodes[0]
+		var mu sync.Mutex
+		var views []kv.MembershipView
+		var ended sync.WaitGroup
+		ended.Go(func() {
+			for v := range n.Follow(t.Context()) {
+				mu.Lock()
+				views = append(views, v)
+				mu.Unlock()
+			}
+		})
+		last := func() kv.MembershipView {
 			mu.Lock()
-			views = append(views, v)
-			mu.Unlock()
+			defer mu.Unlock()
+			if len(views) == 0 {
+				return kv.MembershipView{}
+			}
+			return views[len(views)-1]
 		}
-	})
-	last := func() kv.MembershipView {
+		poll.Until(t, "Follow reports a leader and three members with names", func() bool {
+			v := last()
+			return v.Leader != 0 && len(v.Members) == 3 && v.Members[0].Name != ""
+		})
+		from := last().Leader
+		to := kv.MemberID(0)
+		for _, m := range last().Members {
+			if m.ID != from && m.ID != n.id {
+				to = m.ID
+			}
+		}
+		c.waitFor(func() error { return n.MoveLeader(t.Context(), to) })
+		poll.Until(t, "Follow reports the new leader", func() bool { return last().Leader == to })
+		for v := range n.Follow(t.Context()) { // reports the current state immediately
+			if len(v.Members) != 3 {
+				t.Errorf("first report with %d members, want 3", len(v.Members))
+			}
+			break
+		}
+		for _, m := range last().Members {
+			if m.ID != n.id && m.ID != to {
+				c.waitFor(func() error { return n.RemoveMember(t.Context(), m.ID) })
+			}
+		}
+		poll.Until(t, "Follow reports the removal", func() bool { return len(last().Members) == 2 })
+		c.close(0)
+		ended.Wait()
 		mu.Lock()
 		defer mu.Unlock()
-		if len(views) == 0 {
-			return kv.MembershipView{}
+		for i := 1; i < len(views); i++ {
+			if reflect.DeepEqual(&views[i-1], &views[i]) {
+				t.Errorf("Follow reports %+v twice", views[i])
+			}
 		}
-		return views[len(views)-1]
-	}
-	poll.Until(t, "Follow reports a leader and three members with names", func() bool {
-		v := last()
-		return v.Leader != 0 && len(v.Members) == 3 && v.Members[0].Name != ""
 	})
-	from := last().Leader
-	to := kv.MemberID(0)
-	for _, m := range last().Members {
-		if m.ID != from && m.ID != n.id {
-			to = m.ID
-		}
-	}
-	c.waitFor(func() error { return n.MoveLeader(t.Context(), to) })
-	poll.Until(t, "Follow reports the new leader", func() bool { return last().Leader == to })
-	for v := range n.Follow(t.Context()) { // reports the current state immediately
-		if len(v.Members) != 3 {
-			t.Errorf("first report with %d members, want 3", len(v.Members))
-		}
-		break
-	}
-	for _, m := range last().Members {
-		if m.ID != n.id && m.ID != to {
-			c.waitFor(func() error { return n.RemoveMember(t.Context(), m.ID) })
-		}
-	}
-	poll.Until(t, "Follow reports the removal", func() bool { return len(last().Members) == 2 })
-	c.close(0)
-	ended.Wait()
-	mu.Lock()
-	defer mu.Unlock()
-	for i := 1; i < len(views); i++ {
-		if reflect.DeepEqual(&views[i-1], &views[i]) {
-			t.Errorf("Follow reports %+v twice", views[i])
-		}
-	}
 }
 
 func TestFollowEndsWithItsContext(t *testing.T) {
@@ -247,45 +250,46 @@ func TestFollowEndsWithItsContext(t *testing.T) {
 // next action that the leader plans.
 func TestAutopilot(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	c := newTestCluster(t, 2)
-	c.openAll()
-	ctx := t.Context()
-	a, err := c.nodes[0].Autopilot(ctx)
-	checkErr(t, "autopilot", err, nil)
-	if diff := cmp.Diff(kv.Autopilot{Enabled: true, Voters: 3, DeadAfter: 5 * time.Minute, RemoveAfter: 72 * time.Hour}, a.Autopilot); diff != "" {
-		t.Fatalf("default autopilot settings (-want +got):\n%s", diff)
-	}
-	for _, invalid := range []kv.Autopilot{{Voters: 2}, {Voters: -1}, {Voters: 3, DeadAfter: time.Millisecond}} {
-		if err := c.nodes[0].SetAutopilot(ctx, invalid); kv.CodeOf(err) != kv.InvalidArgument {
-			t.Errorf("SetAutopilot(%+v): %v, want code %v", invalid, err, kv.InvalidArgument)
-		}
-	}
-	want := kv.Autopilot{Enabled: false, Voters: 5, DeadAfter: time.Minute, RemoveAfter: time.Hour}
-	checkErr(t, "set autopilot", c.nodes[0].SetAutopilot(ctx, want), nil)
-	for _, n := range c.nodes {
-		c.waitFor(func() error {
-			a, err := n.Autopilot(ctx)
-			switch {
-			case err != nil:
-				return err
-			case a.Autopilot != want:
-				return fmt.Errorf("autopilot settings %+v, want %+v", a.Autopilot, want)
-			case a.Leader == 0 || a.Leader != n.Status().Leader:
-				return fmt.Errorf("report of leader %v, want %v", a.Leader, n.Status().Leader)
-			case len(a.Judgement) == 0 || !strings.Contains(a.Judgement[0], "the autopilot is off"):
-				return fmt.Errorf("report %q, want the autopilot is off", a.Judgement)
-			}
-			return nil
-		})
-	}
-	checkErr(t, "turn the autopilot on", c.nodes[1].SetAutopilot(ctx, kv.Autopilot{Enabled: true, Voters: 5, DeadAfter: time.Minute}), nil)
-	c.close(1)
-	c.waitFor(func() error {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 2)
+		c.openAll()
+		ctx := t.Context()
 		a, err := c.nodes[0].Autopilot(ctx)
-		if err == nil && (a.Leader != 0 || len(a.Judgement) != 0 || a.Voters != 5) {
-			err = fmt.Errorf("autopilot %+v without a quorum, want 5 voters and no report", a)
+		checkErr(t, "autopilot", err, nil)
+		if diff := cmp.Diff(kv.Autopilot{Enabled: true, Voters: 3, DeadAfter: 5 * time.Minute, RemoveAfter: 72 * time.Hour}, a.Autopilot); diff != "" {
+			t.Fatalf("default autopilot settings (-want +got):\n%s", diff)
 		}
-		return err
+		for _, invalid := range []kv.Autopilot{{Voters: 2}, {Voters: -1}, {Voters: 3, DeadAfter: time.Millisecond}} {
+			if err := c.nodes[0].SetAutopilot(ctx, invalid); kv.CodeOf(err) != kv.InvalidArgument {
+				t.Errorf("SetAutopilot(%+v): %v, want code %v", invalid, err, kv.InvalidArgument)
+			}
+		}
+		want := kv.Autopilot{Enabled: false, Voters: 5, DeadAfter: time.Minute, RemoveAfter: time.Hour}
+		checkErr(t, "set autopilot", c.nodes[0].SetAutopilot(ctx, want), nil)
+		for _, n := range c.nodes {
+			c.waitFor(func() error {
+				a, err := n.Autopilot(ctx)
+				switch {
+				case err != nil:
+					return err
+				case a.Autopilot != want:
+					return fmt.Errorf("autopilot settings %+v, want %+v", a.Autopilot, want)
+				case a.Leader == 0 || a.Leader != n.Status().Leader:
+					return fmt.Errorf("report of leader %v, want %v", a.Leader, n.Status().Leader)
+				case len(a.Judgement) == 0 || !strings.Contains(a.Judgement[0], "the autopilot is off"):
+					return fmt.Errorf("report %q, want the autopilot is off", a.Judgement)
+				}
+				return nil
+			})
+		}
+		checkErr(t, "turn the autopilot on", c.nodes[1].SetAutopilot(ctx, kv.Autopilot{Enabled: true, Voters: 5, DeadAfter: time.Minute}), nil)
+		c.close(1)
+		c.waitFor(func() error {
+			a, err := c.nodes[0].Autopilot(ctx)
+			if err == nil && (a.Leader != 0 || len(a.Judgement) != 0 || a.Voters != 5) {
+				err = fmt.Errorf("autopilot %+v without a quorum, want 5 voters and no report", a)
+			}
+			return err
+		})
 	})
 }

@@ -37,7 +37,7 @@ func peerCertificate(t testing.TB) (server *tls.Config, client func() *tls.Confi
 func TestPeerTLS(t *testing.T) {
 	t.Parallel()
 	server, client := peerCertificate(t)
-	c := newTestCluster(t, 3, PeerTLS(server, client), Timing(100*time.Millisecond, 20*time.Second))
+	c := newTestClusterOn(t, realNetwork{t}, 3, PeerTLS(server, client), Timing(100*time.Millisecond, 20*time.Second))
 	c.openAll()
 	for i, n := range c.nodes {
 		if _, err := n.Put(t.Context(), fmt.Sprint(i), "x"); err != nil {
@@ -67,7 +67,7 @@ func TestPeerTLSRejects(t *testing.T) {
 	t.Parallel()
 	server, client := peerCertificate(t)
 	_, otherClient := peerCertificate(t)
-	c := newTestCluster(t, 1, PeerTLS(server, client))
+	c := newTestClusterOn(t, realNetwork{t}, 1, PeerTLS(server, client))
 	c.open(0)
 	for name, cfg := range map[string]TLSConfig{
 		"no TLS":                {},

@@ -13,7 +13,7 @@ func TestRejectedPeerName(t *testing.T) {
 	server, client := peerCertificate(t)
 	server = server.Clone()
 	server.VerifyConnection = func(tls.ConnectionState) error { return errors.New("the name is not allowed") }
-	c := newTestCluster(t, 1, PeerTLS(server, client))
+	c := newTestClusterOn(t, realNetwork{t}, 1, PeerTLS(server, client))
 	c.open(0)
 	conn, err := c.nodes[0].dialPeer(t.Context(), c.peers["n1"])
 	if err == nil { // with TLS 1.3, the client receives the error with the first data

@@ -43,19 +43,20 @@ func TestRecoveredMemberStarts(t *testing.T) {
 }
 
 func TestMemberWithDamagedSnapshotsHeals(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, 3, fastElections(), withHealing)
-	c.openAll()
-	c.put(2, "k")
-	c.close(2)
-	for _, name := range succeeds[[]string](t)(filepath.Glob(filepath.Join(c.dirs[2], "snap", "*"))) {
-		content := succeeds[[]byte](t)(os.ReadFile(name))
-		content[len(content)/2] ^= 1 // in the state, which only the restore reads
-		if err := os.WriteFile(name, content, 0o600); err != nil {
-			t.Fatal(err)
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections(), withHealing)
+		c.openAll()
+		c.put(2, "k")
+		c.close(2)
+		for _, name := range succeeds[[]string](t)(filepath.Glob(filepath.Join(c.dirs[2], "snap", "*"))) {
+			content := succeeds[[]byte](t)(os.ReadFile(name))
+			content[len(content)/2] ^= 1 // in the state, which only the restore reads
+			if err := os.WriteFile(name, content, 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	c.open(2)
-	c.waitVoters(0, 1, 2)
-	checkValue(t, c.nodes[2], "k", "1")
+		c.open(2)
+		c.waitVoters(0, 1, 2)
+		checkValue(t, c.nodes[2], "k", "1")
+	})
 }

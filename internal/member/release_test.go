@@ -43,7 +43,7 @@ func pods(c *testCluster, namespace string, dns map[string]string) Option {
 			if !strings.Contains(addr, namespace) {
 				c.t.Errorf("a pod in %s connects to %s", namespace, addr)
 			}
-			return dialAddr(ctx, dns[addr])
+			return c.net.dial(ctx, dns[addr])
 		}
 	}
 }
@@ -52,34 +52,36 @@ func TestCopyOfNamespaceIsASeparateCluster(t *testing.T) {
 	t.Parallel()
 	for name, opts := range map[string][]Option{"serve": nil, "etcd": {OperatorManaged()}} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			dns := map[string]string{}
-			prod, drill := newTestCluster(t, 3, fastElections()), newTestCluster(t, 3, fastElections())
-			prod.opts = slices.Concat(prod.opts, opts, []Option{pods(prod, "prod", dns)})
-			drill.opts = slices.Concat(drill.opts, opts, []Option{pods(drill, "drill", dns)})
-			prod.openAll()
-			prod.put(0, "before")
-			for i := range prod.nodes {
-				prod.close(i)
-				drill.dirs[i] = prod.image(i)
-			}
-			prod.openAll()
-			drill.start(0)
-			drill.open(1)
-			members, err := drill.nodes[1].Members(t.Context())
-			checkErr(t, "members", err, nil)
-			for view := range drill.nodes[1].Follow(t.Context()) {
-				members = append(members, view.Members...)
-				break
-			}
-			if slices.ContainsFunc(members, func(m kv.Member) bool { return strings.Contains(fmt.Sprint(m.ClientAddrs), "prod") }) {
-				t.Errorf("the copy lists a client address of the original: %v", members)
-			}
-			drill.open(2)
-			drill.put(2, "drill")
-			checkValue(t, drill.nodes[0], "before", "1")
-			_, err = prod.nodes[0].Get(t.Context(), "drill", kv.Strong)
-			checkErr(t, "read the key of the copy in the original", err, kv.ErrKeyNotFound)
+			virtualTime(t, func(t *testing.T) {
+				dns := map[string]string{}
+				prod := newTestCluster(t, 3, fastElections())
+				drill := newTestClusterOn(t, prod.net, 3, fastElections())
+				prod.opts = slices.Concat(prod.opts, opts, []Option{pods(prod, "prod", dns)})
+				drill.opts = slices.Concat(drill.opts, opts, []Option{pods(drill, "drill", dns)})
+				prod.openAll()
+				prod.put(0, "before")
+				for i := range prod.nodes {
+					prod.close(i)
+					drill.dirs[i] = prod.image(i)
+				}
+				prod.openAll()
+				drill.start(0)
+				drill.open(1)
+				members, err := drill.nodes[1].Members(t.Context())
+				checkErr(t, "members", err, nil)
+				for view := range drill.nodes[1].Follow(t.Context()) {
+					members = append(members, view.Members...)
+					break
+				}
+				if slices.ContainsFunc(members, func(m kv.Member) bool { return strings.Contains(fmt.Sprint(m.ClientAddrs), "prod") }) {
+					t.Errorf("the copy lists a client address of the original: %v", members)
+				}
+				drill.open(2)
+				drill.put(2, "drill")
+				checkValue(t, drill.nodes[0], "before", "1")
+				_, err = prod.nodes[0].Get(t.Context(), "drill", kv.Strong)
+				checkErr(t, "read the key of the copy in the original", err, kv.ErrKeyNotFound)
+			})
 		})
 	}
 }

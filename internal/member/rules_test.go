@@ -10,6 +10,7 @@ import (
 
 // The registry writes the states of many services in one transaction.
 func TestQuotaDoesNotStopRegistry(t *testing.T) {
+	t.Parallel()
 	n, err := member.Open(t.Context(), member.Config{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ type secretFileCluster struct {
 }
 
 func newSecretFileCluster(t *testing.T, first string) *secretFileCluster {
-	r := &secretFileCluster{discoveryCluster: newDiscoveryCluster(t, 3, 3)}
+	r := &secretFileCluster{discoveryCluster: newRealDiscoveryCluster(t, 3, 3)}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var group sync.WaitGroup

@@ -17,12 +17,12 @@ import (
 var largeMiB = flag.Int("large", 48, "size of the large value of TestLargeValue, in MiB")
 
 // TestLargeValue checks that a large value does not cause an election, and that small writes are not blocked. It
-// repeats the write, because a busy machine can cause an election, too.
+// repeats the write, because a busy machine can cause an election, too. It runs alone and in real time, because a long
+// computation cannot delay a heartbeat in virtual time.
 func TestLargeValue(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
 	size := *largeMiB << 20
-	c := newTestCluster(t, 3, Limits(kv.Limits{RequestBytes: int64(size) + 1024}))
+	c := newTestClusterOn(t, realNetwork{t}, 3, withDefaultLogFiles, Limits(kv.Limits{RequestBytes: int64(size) + 1024}))
 	c.openAll()
 	rng := rand.NewChaCha8([32]byte{1})
 	var err error

@@ -191,56 +191,57 @@ func TestSlowDisk(t *testing.T) {
 
 // TestRestartsWithWAL uses the real log, with small segments.
 func TestRestartsWithWAL(t *testing.T) {
-	t.Parallel()
-	c := newTestCluster(t, Options{SnapshotBytes: 16 << 10, CatchUpBytes: 1 << 10, CacheBytes: 1 << 10})
-	logs := map[uint64]*wal.Log{}
-	defer func() {
-		c.stop()
-		for _, l := range logs {
-			if err := l.Close(); err != nil {
-				t.Error(err)
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, Options{SnapshotBytes: 16 << 10, CatchUpBytes: 1 << 10, CacheBytes: 1 << 10})
+		logs := map[uint64]*wal.Log{}
+		defer func() {
+			c.stop()
+			for _, l := range logs {
+				if err := l.Close(); err != nil {
+					t.Error(err)
+				}
 			}
-		}
-	}()
-	dir := t.TempDir()
-	openLog := func(n *testNode) {
-		log, err := wal.Open(vfs.OS(), filepath.Join(dir, fmt.Sprint(n.id)), wal.Options{SegmentSize: 64 << 10})
-		if err != nil {
-			t.Fatal(err)
-		}
-		n.log, logs[n.id] = log, log
-	}
-	for id := uint64(1); id <= 3; id++ {
-		n := c.add(id)
-		openLog(n)
-		writeBootstrapState(t, n.log, n.snaps, []uint64{1, 2, 3})
-	}
-	for _, n := range c.nodes {
-		n.start(t)
-	}
-	c.leader()
-	var commands []string
-	for round := range 3 {
-		var wg sync.WaitGroup
-		for i := range 600 {
-			cmd := fmt.Sprint(round, "-", i, strings.Repeat("x", 100))
-			commands = append(commands, cmd)
-			wg.Go(func() { c.propose(c.nodes[uint64(i%3+1)], cmd) })
-		}
-		wg.Wait()
-		for _, n := range c.nodes {
-			if err := errors.Join(n.stop(), logs[n.id].Close()); err != nil {
+		}()
+		dir := t.TempDir()
+		openLog := func(n *testNode) {
+			log, err := wal.Open(vfs.OS(), filepath.Join(dir, fmt.Sprint(n.id)), wal.Options{SegmentSize: 64 << 10})
+			if err != nil {
 				t.Fatal(err)
 			}
-			openLog(n)
-			n.restart(t)
+			n.log, logs[n.id] = log, log
 		}
-	}
-	c.checkCommands(commands)
-	for _, n := range c.nodes {
-		// While a member writes a snapshot, it has only one.
-		c.waitFor(fmt.Sprint("two snapshots on member ", n.id), func() bool { return len(n.snaps.List()) == 2 })
-	}
+		for id := uint64(1); id <= 3; id++ {
+			n := c.add(id)
+			openLog(n)
+			writeBootstrapState(t, n.log, n.snaps, []uint64{1, 2, 3})
+		}
+		for _, n := range c.nodes {
+			n.start(t)
+		}
+		c.leader()
+		var commands []string
+		for round := range 3 {
+			var wg sync.WaitGroup
+			for i := range 600 {
+				cmd := fmt.Sprint(round, "-", i, strings.Repeat("x", 100))
+				commands = append(commands, cmd)
+				wg.Go(func() { c.propose(c.nodes[uint64(i%3+1)], cmd) })
+			}
+			wg.Wait()
+			for _, n := range c.nodes {
+				if err := errors.Join(n.stop(), logs[n.id].Close()); err != nil {
+					t.Fatal(err)
+				}
+				openLog(n)
+				n.restart(t)
+			}
+		}
+		c.checkCommands(commands)
+		for _, n := range c.nodes {
+			// While a member writes a snapshot, it has only one.
+			c.waitFor(fmt.Sprint("two snapshots on member ", n.id), func() bool { return len(n.snaps.List()) == 2 })
+		}
+	})
 }
 
 func TestObserver(t *testing.T) {
