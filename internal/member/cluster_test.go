@@ -144,18 +144,19 @@ func (c *testCluster) damageLog(i int) {
 	}
 }
 
-// waitFor repeats check until it returns nil.
+// waitFor repeats check until it returns nil. The pauses grow during a long wait, because some checks call all members.
 func (c *testCluster) waitFor(check func() error) {
 	c.t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
+	start := time.Now()
 	for {
 		err := check()
 		if err == nil {
 			return
 		}
-		if time.Now().After(deadline) {
+		waited := time.Since(start)
+		if waited > 30*time.Second {
 			c.t.Fatal(err)
 		}
-		time.Sleep(10 * time.Millisecond)
+		time.Sleep(max(10*time.Millisecond, waited/20))
 	}
 }

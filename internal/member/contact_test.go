@@ -323,6 +323,7 @@ func TestFullLearnerStopsOnlyItself(t *testing.T) {
 		var heap atomic.Int64
 		f.openMember(3, MemoryLimit(memlimit.Min), withHeap(heap.Load))
 		f.waitPut(3, true)
+		defer f.close(3) // Otherwise a stopping voter tries for seconds to give its vote to the learner.
 		learner := f.nodes[3]
 		heap.Store(memlimit.Min)
 		eventually(t, func() error {

@@ -42,6 +42,7 @@ func TestFailingTasksAreFindings(t *testing.T) {
 		checkErr(t, "grant", err, nil)
 		refuses.Store(true)
 		failing := func() (tasks []string) {
+			time.Sleep(time.Second) // A diagnosis needs too much CPU time for fast polling.
 			for _, f := range succeeds[kv.Diagnosis](t)(n.doctor.Diagnose(t.Context(), kv.DiagnosisRequest{})).Findings {
 				if f.Kind == "task" && strings.Contains(f.Problem, kv.ErrRequestTooLarge.Message) {
 					tasks = append(tasks, strings.Fields(f.Subject)[1])

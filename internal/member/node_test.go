@@ -20,8 +20,11 @@ import (
 // TestMain reports goroutines that still run after the tests. Probes of memberlist are ignored, because they end
 // up to one second after the shutdown of memberlist.
 func TestMain(m *testing.M) {
-	// The tests often wait for the disk, so more tests than CPUs can run at the same time.
-	_ = flag.Set("test.parallel", "6")
+	// The tests often wait for the disk, so more tests than CPUs can run at the same time. With the race detector they
+	// need so much CPU time that they would delay the tests in real time.
+	if !raceEnabled {
+		_ = flag.Set("test.parallel", "6")
+	}
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 

@@ -60,6 +60,9 @@ func TestPeerTLS(t *testing.T) {
 	c.dirs[2] += "-lost"
 	c.open(2, Rejoin())
 	checkValue(t, c.nodes[2], "0", "x")
+	for i := range c.nodes {
+		c.kill(i) // The last clean stop would take half of the election timeout.
+	}
 }
 
 // TestPeerTLSRejects checks that a member accepts no connection without TLS or without a valid certificate.

@@ -444,8 +444,12 @@ func TestQuarantineSurvivesRestart(t *testing.T) {
 		poll.Until(t, "the difference is saved", func() bool { return c.nodes[2].savedMemberFile().DataMismatch })
 		c.close(2)
 
-		c.start(2, withMachine(func(m replica.Machine) replica.Machine { return slowMachine{m, last, resume} }))
-		n := c.nodes[2]
+		// Open waits for the blocked state machine until its context ends.
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		blocked := withMachine(func(m replica.Machine) replica.Machine { return slowMachine{m, last, resume} })
+		n := succeeds[*Node](t)(openWith(ctx, c.dirs[2], c.options(2, blocked)...))
+		c.nodes[2] = n
 		checkAlways(t, n, func() error {
 			if _, err := n.Get(t.Context(), "kept", kv.Eventual); kv.CodeOf(err) != kv.Unavailable || !n.savedMemberFile().DataMismatch {
 				return fmt.Errorf("before the index of the difference, a read returns %v, and member.json is %+v", err, n.savedMemberFile())

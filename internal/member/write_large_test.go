@@ -15,19 +15,20 @@ import (
 // TestLargeValuesReplaceHistory writes a large value many times. The old revisions must not prevent a write.
 func TestLargeValuesReplaceHistory(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
-	n := open(t, "data", withFS(new(vfs.Mem)), MemoryLimit(memlimit.Min), withHeap(func() int64 { return 0 }))
-	value := make([]byte, 12<<20)
-	for i := range 8 {
-		if _, err := kv.Put(t.Context(), n, "large", value); err != nil {
-			t.Fatalf("put %d of %d bytes: %v", i, len(value), err)
+	virtualTime(t, func(t *testing.T) {
+		n := open(t, "data", withFS(new(vfs.Mem)), MemoryLimit(memlimit.Min), withHeap(func() int64 { return 0 }))
+		value := make([]byte, 12<<20)
+		for i := range 8 {
+			if _, err := kv.Put(t.Context(), n, "large", value); err != nil {
+				t.Fatalf("put %d of %d bytes: %v", i, len(value), err)
+			}
+			if _, err := n.Put(t.Context(), "small", "x"); err != nil {
+				t.Fatalf("small put after put %d: %v", i, err)
+			}
 		}
-		if _, err := n.Put(t.Context(), "small", "x"); err != nil {
-			t.Fatalf("small put after put %d: %v", i, err)
-		}
-	}
-	_, err := kv.Put(t.Context(), n, "other", make([]byte, 40<<20))
-	checkErr(t, "value that never fits", err, kv.ErrNoMemory)
+		_, err := kv.Put(t.Context(), n, "other", make([]byte, 40<<20))
+		checkErr(t, "value that never fits", err, kv.ErrNoMemory)
+	})
 }
 
 // TestCanceledUpload checks that a canceled write of a large value leaves no pieces in memory.
