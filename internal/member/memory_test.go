@@ -146,9 +146,10 @@ func TestInvalidMemoryLimit(t *testing.T) {
 // TestBallast checks that the ballast of the process does not count as used memory.
 func TestBallast(t *testing.T) {
 	const size = 64 << 20
+	earlier := measureResources(t).heap // Earlier tests in virtual time can leave memory in use.
 	ballast := make([]byte, size)
 	runtime.GC() // updates the size of the heap
-	n := open(t, t.TempDir(), MemoryLimit(memlimit.Min), Ballast(size))
+	n := open(t, t.TempDir(), MemoryLimit(memlimit.Min), Ballast(earlier+size))
 	poll.Until(t, "the memory is measured", func() bool { _, used, _ := n.memory.Usage(); return used != 0 })
 	limit, used, full := n.memory.Usage()
 	if full {

@@ -68,6 +68,7 @@ func TestLargeFailedJobDoesNotBlockQueue(t *testing.T) {
 			for _, size := range []int{machine.DirectBytes + 1, 0} {
 				_, err := q.Add(ctx, make([]byte, size))
 				checkErr(t, "add a job", err, nil)
+				time.Sleep(time.Millisecond) // The queue orders jobs by the time at which they were added.
 			}
 			filled.Store(n)
 			poll.Until(t, "the member is full", func() bool { _, _, full := n.memory.Usage(); return full })
