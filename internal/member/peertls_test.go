@@ -37,7 +37,7 @@ func peerCertificate(t testing.TB) (server *tls.Config, client func() *tls.Confi
 func TestPeerTLS(t *testing.T) {
 	t.Parallel()
 	server, client := peerCertificate(t)
-	c := newTestCluster(t, 3, PeerTLS(server, client), Timing(100*time.Millisecond, 20*time.Second))
+	c := newTestClusterOn(t, realNetwork{t}, 3, PeerTLS(server, client), Timing(100*time.Millisecond, 20*time.Second))
 	c.openAll()
 	for i, n := range c.nodes {
 		if _, err := n.Put(t.Context(), fmt.Sprint(i), "x"); err != nil {
@@ -60,6 +60,9 @@ func TestPeerTLS(t *testing.T) {
 	c.dirs[2] += "-lost"
 	c.open(2, Rejoin())
 	checkValue(t, c.nodes[2], "0", "x")
+	for i := range c.nodes {
+		c.kill(i) // The last clean stop would take half of the election timeout.
+	}
 }
 
 // TestPeerTLSRejects checks that a member accepts no connection without TLS or without a valid certificate.
@@ -67,7 +70,7 @@ func TestPeerTLSRejects(t *testing.T) {
 	t.Parallel()
 	server, client := peerCertificate(t)
 	_, otherClient := peerCertificate(t)
-	c := newTestCluster(t, 1, PeerTLS(server, client))
+	c := newTestClusterOn(t, realNetwork{t}, 1, PeerTLS(server, client))
 	c.open(0)
 	for name, cfg := range map[string]TLSConfig{
 		"no TLS":                {},
