@@ -297,7 +297,7 @@ func TestCleanStopReplacesAnEmptiedLog(t *testing.T) { emptyAndStop(t, "wal") }
 
 func emptyAndStop(t *testing.T, kind string) {
 	virtualTime(t, func(t *testing.T) {
-		c := newTestCluster(t, 1, withDefaultLogFiles)
+		c := newTestCluster(t, 1)
 		c.openAll()
 		c.put(0, "k")
 		files, _ := filepath.Glob(filepath.Join(c.dirs[0], kind, "*."+kind))

@@ -518,15 +518,16 @@ func (p *preparer) close() error {
 	}
 	p.fileMu.Lock()
 	defer p.fileMu.Unlock()
-	var err error
-	// Obsolete segments can normally be left for the next Open to remove. But a damaged one would make Open fail, so in that case
-	// remove them now.
-	if slices.ContainsFunc(p.obsolete, func(seg *segment) bool { return seg.suspect }) {
-		err = p.removeFiles(p.obsolete)
-		p.obsolete = nil
-	}
-	err = releaseAll(err, append(p.ready, p.obsolete...))
+	p.mu.Lock()
+	ready, obsolete := p.ready, p.obsolete
 	p.ready = nil
 	p.obsolete = nil
-	return err
+	p.mu.Unlock()
+	// Obsolete segments can normally be left for the next Open to remove. But a damaged one would make Open fail, so in that case
+	// remove them now.
+	if slices.ContainsFunc(obsolete, func(seg *segment) bool { return seg.suspect }) {
+		err := p.removeFiles(obsolete)
+		return releaseAll(err, ready)
+	}
+	return releaseAll(nil, slices.Concat(ready, obsolete))
 }
