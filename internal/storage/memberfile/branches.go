@@ -1,9 +1,11 @@
 package memberfile
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"path/filepath"
 
@@ -93,6 +95,29 @@ func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recove
 	return b.Recoveries
 }
 
+// branchesFile is the JSON format of branches.json.
+type branchesFile struct {
+	Branches
+	// Checksum is the CRC-32C of the file's bytes before this field, in hexadecimal. Releases up to 0.4.0 neither write nor read it.
+	Checksum string `json:"checksum"`
+}
+
+// branchesChecksum computes the value of [branchesFile.Checksum] for an encoded file.
+func branchesChecksum(data []byte) string {
+	content, _, _ := bytes.Cut(data, []byte(`"checksum":`))
+	return fmt.Sprintf("%08x", crc32.Checksum(content, crc32.MakeTable(crc32.Castagnoli)))
+}
+
+func (b *Branches) encode() ([]byte, error) {
+	file := branchesFile{Branches: *b}
+	data, err := json.MarshalIndent(file, "", "  ")
+	if err != nil {
+		return nil, err
+	}
+	file.Checksum = branchesChecksum(data)
+	return json.MarshalIndent(file, "", "  ")
+}
+
 // LoadBranches reads the file branches.json in dir. It returns the zero value if the file is missing, and a [CorruptError] if the file
 // is damaged.
 func LoadBranches(fsys vfs.FS, dir string) (b Branches, err error) {
@@ -104,16 +129,20 @@ func LoadBranches(fsys vfs.FS, dir string) (b Branches, err error) {
 	case err != nil:
 		return b, fmt.Errorf("read %s: %w", path, err)
 	}
-	if err := json.Unmarshal(data, &b); err != nil {
+	var file branchesFile
+	if err := json.Unmarshal(data, &file); err != nil {
 		return Branches{}, &CorruptError{File: path, Reason: err.Error()}
 	}
-	return b, nil
+	if file.Checksum != "" && file.Checksum != branchesChecksum(data) {
+		return Branches{}, &CorruptError{File: path, Reason: "the content does not match the checksum"}
+	}
+	return file.Branches, nil
 }
 
 // SaveBranches writes b to the file branches.json in dir, atomically and durably.
 func SaveBranches(fsys vfs.FS, dir string, b Branches) error {
 	path := filepath.Join(dir, BranchesName)
-	data, err := json.MarshalIndent(b, "", "  ")
+	data, err := b.encode()
 	if err == nil {
 		err = vfs.ReplaceFile(fsys, path, append(data, '\n'))
 	}

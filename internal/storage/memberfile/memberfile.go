@@ -238,7 +238,13 @@ const reserveBytes = 1 << 20
 func Save(fs vfs.FS, dir string, f File) error {
 	f.Format = Format
 	f.LossIsFinal = f.LogLost
-	if err := replace(fs, dir, f); err != nil {
+	err := replace(fs, dir, f)
+	if err == nil && f.DataMismatch {
+		// Save twice, so that the previous version has the flag too. A member falls back to that version if member.json is damaged.
+		// Without the flag, it could then discard writes that no other member has.
+		err = replace(fs, dir, f)
+	}
+	if err != nil {
 		return fmt.Errorf("save %s: %w", filepath.Join(dir, Name), err)
 	}
 	// Reserve disk space, so that the next Save works on a full disk. Copy-on-write file systems need new blocks even to overwrite a

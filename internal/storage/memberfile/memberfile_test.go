@@ -214,3 +214,15 @@ func TestOlderReleasesCannotClearALoss(t *testing.T) {
 		}
 	}
 }
+
+// If member.json is damaged, the previous version decides whether the member may discard its data without an operator.
+func TestPreviousVersionProtectsUniqueData(t *testing.T) {
+	disk := &vfs.Mem{CanExchange: true}
+	err := errors.Join(disk.MkdirAll("/d"), Save(disk, "/d", File{ID: 1}), Save(disk, "/d", File{ID: 1, DataMismatch: true}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if previous, err := LoadPrevious(disk, "/d"); err != nil || !previous.DataMismatch {
+		t.Errorf("got %+v, %v; want DataMismatch", previous, err)
+	}
+}
