@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"time"
 
 	"github.com/concord-kv/concord/client"
@@ -13,17 +14,31 @@ import (
 type Member struct {
 	Name       string
 	ClientAddr string
+	PeerAddr   string
+	DataDir    string
 	Program    string
 	Args       []string  // of Program
 	LogFile    string    // Start appends the output to this file
 	Namespace  Namespace // where the process runs
 
+	// BeforeStart can change the command before each start, for example its environment. It may be nil.
+	BeforeStart func(*exec.Cmd)
+
 	*Process // nil while the member is stopped
+}
+
+// ServeArgs returns the command serve with the member's name, data directory and client address, followed by flags.
+func (m *Member) ServeArgs(flags ...string) []string {
+	return append([]string{"serve", "--name", m.Name, "--data-dir", m.DataDir, "--client-addr", m.ClientAddr}, flags...)
 }
 
 // Start starts the process. It does not wait until the member serves requests.
 func (m *Member) Start() (err error) {
-	m.Process, err = Start(m.Namespace.Command(m.Program, m.Args...), m.LogFile)
+	cmd := m.Namespace.Command(m.Program, m.Args...)
+	if m.BeforeStart != nil {
+		m.BeforeStart(cmd)
+	}
+	m.Process, err = Start(cmd, m.LogFile)
 	return err
 }
 

@@ -105,6 +105,16 @@ func (p *Process) WaitFor(pattern *regexp.Regexp) (string, error) {
 	}
 }
 
+// HasEnded reports whether the process has ended.
+func (p *Process) HasEnded() bool {
+	select {
+	case <-p.Ended:
+		return true
+	default:
+		return false
+	}
+}
+
 // Kill sends SIGKILL and waits until the process has ended. It does nothing if p is nil.
 func (p *Process) Kill() {
 	if p != nil {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
@@ -53,6 +54,33 @@ func StartFor(tb testing.TB, cmd *exec.Cmd) *Process {
 		}
 	})
 	return p
+}
+
+// NewFor is [New] for tests. By default, it builds Concord and uses a directory of the test. It closes
+// the cluster at the end of the test, and prints the end of each log if the test has failed.
+func NewFor(tb testing.TB, config Config) *Cluster {
+	tb.Helper()
+	if config.Program == "" {
+		config.Program = ConcordFor(tb)
+	}
+	if config.Dir == "" {
+		config.Dir = tb.TempDir()
+	}
+	c, err := New(config)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		c.Close()
+		if !tb.Failed() {
+			return
+		}
+		for _, m := range c.Members {
+			log, _ := os.ReadFile(m.LogFile) // a member that never started has no log
+			tb.Logf("log of %s:\n%s", m.Name, log[max(0, len(log)-4000):])
+		}
+	})
+	return c
 }
 
 // Until is [Retry] for tests: it ends the test if try does not succeed within two minutes.

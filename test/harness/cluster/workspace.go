@@ -1,9 +1,10 @@
 // Package cluster builds Concord and runs its processes, for tests, benchmarks and the test
 // programs.
 //
-// A [Member] is a 'concord serve' process that can be stopped and started again. Members
-// can run in the network namespaces of a [Network] and write to a [Disk]; both need root
-// and Linux. [Process] runs any other program. [Retry] and [Until] wait for a condition.
+// A [Cluster] lays out, starts and disconnects members. Each [Member] is a process
+// that can be paused, stopped and started again. Members can run in the network
+// namespaces of a [Network] and write to a [Disk]; both need root and Linux.
+// [Process] runs any other program. [Retry] and [Until] wait for a condition.
 package cluster
 
 import (
