@@ -31,7 +31,7 @@ type Config struct {
 	// Customize can change the name, paths and addresses of member i before they are used. It may be nil.
 	Customize func(i int, m *Member)
 
-	// Client configures the client that [Cluster.Start] creates. Its endpoints are ignored.
+	// Client configures the client that [Cluster.Start] creates. Without endpoints, it uses all members.
 	Client client.Config
 	// Timeout limits each wait for the cluster; 0 means two minutes.
 	Timeout time.Duration
@@ -41,7 +41,7 @@ type Config struct {
 // kill, terminate or restart one of them.
 type Cluster struct {
 	Members []*Member
-	Client  *client.Client // uses all members; set by Start or Connect
+	Client  *client.Client // set by Start or Connect
 
 	config   Config
 	proxy    *Proxy   // nil unless config.Proxy is set
@@ -179,10 +179,12 @@ func (c *Cluster) Launch() error {
 	return nil
 }
 
-// Connect replaces c.Client, for example after a test has created credentials. It ignores the endpoints in config.
+// Connect replaces c.Client, for example after a test has created credentials. See [Config.Client].
 func (c *Cluster) Connect(config client.Config) (err error) {
 	c.closeClient()
-	config.Endpoints = c.Endpoints()
+	if config.Endpoints == nil {
+		config.Endpoints = c.Endpoints()
+	}
 	c.config.Client = config
 	c.Client, err = client.New(config)
 	return err

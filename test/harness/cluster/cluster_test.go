@@ -10,13 +10,6 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // Each fault must make the other members elect a new leader, and the old leader must return afterwards.
 func TestClusterFaults(t *testing.T) {
 	need.Long(t)

@@ -15,7 +15,8 @@ import (
 // During a cut, the proxy holds back all data and does not close connections. For the members, this
 // is a network that loses packets, which TCP sends again after the cut.
 type Proxy struct {
-	entries []*entry
+	entries   []*entry
+	forClient bool // the connections come from one client instead of members
 
 	mu            sync.Mutex // guards all following fields
 	changed       sync.Cond
@@ -35,11 +36,20 @@ type entry struct {
 	target   string // the member's own address
 }
 
-const noMember = -1
+const (
+	noMember = -1
+	// TheClient is the argument of [Proxy.Cut] that isolates the client of [NewClientProxy].
+	TheClient = -2
+)
 
 // NewProxy creates an entry for each address.
-func NewProxy(targets []string) (_ *Proxy, err error) {
-	p := &Proxy{members: map[uint64]int{}, isolated: noMember, conns: map[net.Conn]bool{}}
+func NewProxy(targets []string) (*Proxy, error) { return newProxy(targets, false) }
+
+// NewClientProxy creates a proxy between one client and the given client addresses of the members.
+func NewClientProxy(targets []string) (*Proxy, error) { return newProxy(targets, true) }
+
+func newProxy(targets []string, forClient bool) (_ *Proxy, err error) {
+	p := &Proxy{forClient: forClient, members: map[uint64]int{}, isolated: noMember, conns: map[net.Conn]bool{}}
 	p.changed.L = &p.mu
 	defer func() {
 		if err != nil {
@@ -94,7 +104,9 @@ func (p *Proxy) isCut(r route, back bool) bool {
 		return false
 	}
 	from, known := p.members[r.fromID]
-	if !known {
+	if p.forClient {
+		from = TheClient
+	} else if !known {
 		from = noMember
 	}
 	to := r.to
@@ -172,12 +184,16 @@ const (
 )
 
 func (p *Proxy) forward(e *entry, from net.Conn) {
-	hello := make([]byte, helloSize)
-	if _, err := io.ReadFull(from, hello); err != nil {
-		p.closeConns(from)
-		return
+	r := route{to: e.member}
+	var hello []byte
+	if !p.forClient {
+		hello = make([]byte, helloSize)
+		if _, err := io.ReadFull(from, hello); err != nil {
+			p.closeConns(from)
+			return
+		}
+		r.fromID = binary.LittleEndian.Uint64(hello[helloMemberPos:])
 	}
-	r := route{binary.LittleEndian.Uint64(hello[helloMemberPos:]), e.member}
 	if !p.wait(r, false) {
 		p.closeConns(from)
 		return

@@ -14,6 +14,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // proxyTest is a connection from member 0 to member 1 through a proxy.
 type proxyTest struct {
 	*testing.T
@@ -147,4 +154,29 @@ func TestCutHoldsNewConnections(t *testing.T) {
 	test.receiveNothing(c)
 	test.proxy.Heal()
 	test.receiveEnd(c)
+}
+
+func TestCutClient(t *testing.T) {
+	target, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer target.Close()
+	p, err := NewClientProxy([]string{target.Addr().String()})
+	must(t, err)
+	defer p.Close()
+	from, err := net.Dial("tcp", p.Addr(0))
+	must(t, err)
+	defer from.Close()
+	to, err := target.Accept()
+	must(t, err)
+	defer to.Close()
+
+	test := proxyTest{T: t}
+	p.Cut(TheClient, true, true)
+	test.send(from, "ping")
+	test.send(to, "pong")
+	test.receiveNothing(to)
+	test.receiveNothing(from)
+	p.Heal()
+	test.receive(to, "ping")
+	test.receive(from, "pong")
 }
