@@ -53,7 +53,7 @@ func (o options) injectFault(ctx context.Context, c *testCluster, l *load, kind 
 	if err := cluster.Pause(ctx, time.Duration(200+rng.IntN(600))*time.Millisecond); err != nil {
 		return 0, err
 	}
-	leader, err := c.leader(ctx)
+	leader, err := c.Leader(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -69,7 +69,7 @@ func (o options) injectFault(ctx context.Context, c *testCluster, l *load, kind 
 	if err := l.waitForWrite(ctx, time.Now()); err != nil {
 		return 0, err
 	}
-	if err := c.waitReady(ctx); err != nil {
+	if err := c.WaitReady(ctx, c.Members...); err != nil {
 		return 0, err
 	}
 	return l.longestOutage(start), nil
@@ -88,9 +88,9 @@ func (o options) faultDuration(kind string, rng *rand.Rand) time.Duration {
 }
 
 // fail injects a fault into members, and ends it after the given duration.
-func (c *testCluster) fail(ctx context.Context, members []*member, kind string, duration time.Duration) error {
+func (c *testCluster) fail(ctx context.Context, members []*cluster.Member, kind string, duration time.Duration) error {
 	for _, m := range members {
-		if err := c.inject(m, kind); err != nil {
+		if err := c.inject(ctx, m, kind); err != nil {
 			return err
 		}
 	}
@@ -107,46 +107,43 @@ func (c *testCluster) fail(ctx context.Context, members []*member, kind string, 
 
 // runPlanned transfers leadership to another member, or restarts the members one after
 // another. All members must be ready before the next one is restarted.
-func (c *testCluster) runPlanned(ctx context.Context, kind string, leader *member, rng *rand.Rand) error {
+func (c *testCluster) runPlanned(ctx context.Context, kind string, leader *cluster.Member, rng *rand.Rand) error {
 	if kind == moveLeader {
 		to := leader
 		for to == leader {
-			to = c.members[rng.IntN(len(c.members))]
+			to = c.Members[rng.IntN(len(c.Members))]
 		}
-		s, err := c.client.Status(ctx, to.ClientAddr)
+		s, err := c.Client.Status(ctx, to.ClientAddr)
 		if err != nil {
 			return err
 		}
-		return c.client.MoveLeader(ctx, s.Member)
+		return c.Client.MoveLeader(ctx, s.Member)
 	}
-	for _, m := range c.members {
+	for _, m := range c.Members {
 		if err := m.Terminate(); err != nil {
 			return err
 		}
-		if err := m.Start(); err != nil {
-			return err
-		}
-		if err := c.waitReady(ctx); err != nil {
+		if err := c.Start(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *testCluster) selectMembers(kind string, leader *member, rng *rand.Rand) []*member {
+func (c *testCluster) selectMembers(kind string, leader *cluster.Member, rng *rand.Rand) []*cluster.Member {
 	switch kind {
 	case killMember:
-		return []*member{c.members[rng.IntN(len(c.members))]}
+		return []*cluster.Member{c.Members[rng.IntN(len(c.Members))]}
 	case killAll:
-		return slices.Clone(c.members)
+		return slices.Clone(c.Members)
 	case powerCut:
-		n := len(c.members)
+		n := len(c.Members)
 		if rng.IntN(2) == 0 && n > 1 {
 			n = 1 + rng.IntN(n-1)
 		}
-		return slices.Clone(c.members[:n])
+		return slices.Clone(c.Members[:n])
 	}
-	return []*member{leader}
+	return []*cluster.Member{leader}
 }
 
 // outages is a map from each kind of fault to a list with one duration per injected fault. This

@@ -11,11 +11,7 @@ import (
 
 // checkEqualHistories waits until all members have the same history, without gaps.
 func (c *testCluster) checkEqualHistories(ctx context.Context) error {
-	var members []*cluster.Member
-	for _, m := range c.members {
-		members = append(members, &m.Member)
-	}
-	records, err := cluster.EqualHistories(ctx, timeout, members)
+	records, err := cluster.EqualHistories(ctx, timeout, c.Members)
 	if err == nil {
 		fmt.Printf("all members have the same %d records of history, without gaps\n", records)
 	}

@@ -52,10 +52,10 @@ func startLoad(ctx context.Context, c *testCluster, o options, round int) *load 
 		// Each member has one dedicated client, so that it always receives requests. The remaining
 		// clients use all members.
 		var endpoints []string
-		for j := range c.members {
-			endpoints = append(endpoints, c.members[(i+j)%len(c.members)].ClientAddr)
+		for j := range c.Members {
+			endpoints = append(endpoints, c.Members[(i+j)%len(c.Members)].ClientAddr)
 		}
-		if i < len(c.members) {
+		if i < len(c.Members) {
 			endpoints = endpoints[:1]
 		}
 		cl, err := client.New(client.Config{Endpoints: endpoints, Timeout: 5 * time.Second})
@@ -195,7 +195,7 @@ func (l *load) stop() {
 // not show whether the last write to a key was lost.
 func (l *load) finish(ctx context.Context, c *testCluster) error {
 	l.stop()
-	r := l.history.Recorder(c.client, l.callers, kv.Strong)
+	r := l.history.Recorder(c.Client, l.callers, kv.Strong)
 	for i := range keysPerRound {
 		_, err := r.Get(ctx, fmt.Sprintf("round%d/%d", l.round, i))
 		if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
