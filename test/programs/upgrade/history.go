@@ -13,7 +13,7 @@ import (
 
 // enableHistory upgrades the three members and enables history, which ends the possibility of a downgrade.
 func (t *upgradeTest) enableHistory(ctx context.Context) error {
-	n1, n2, n3 := t.members[0], t.members[1], t.members[2]
+	n1, n2, n3 := t.Members[0], t.Members[1], t.Members[2]
 	c, err := client.New(client.Config{Endpoints: []string{n1.ClientAddr}, Timeout: timeout})
 	if err != nil {
 		return err
@@ -60,11 +60,11 @@ func (t *upgradeTest) keepHistory(ctx context.Context) error {
 }
 
 func (t *upgradeTest) replaceAll(ctx context.Context) error {
-	return errors.Join(t.replace(ctx, t.Program, t.members...), t.checkStatus(ctx, "all members run the new program"))
+	return errors.Join(t.replace(ctx, t.Program, t.Members...), t.checkStatus(ctx, "all members run the new program"))
 }
 
 func (t *upgradeTest) compareHistories(ctx context.Context) error {
-	records, err := cluster.EqualHistories(ctx, timeout, t.members)
+	records, err := cluster.EqualHistories(ctx, timeout, t.Members)
 	if err == nil && records == 0 {
 		return errors.New("the history contains no write")
 	}

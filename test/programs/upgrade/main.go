@@ -24,7 +24,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // timeout limits each wait for the cluster.
@@ -38,8 +37,7 @@ type upgradeTest struct {
 	hasHistory        bool   // the released program has feature level 2
 	isLast            bool   // the released program is lastRelease
 	name              string // of the current cluster
-	members           []*cluster.Member
-	peerAddrs         []string // of the first three members
+	*cluster.Cluster         // the current cluster
 }
 
 func main() {
@@ -113,7 +111,7 @@ func (t *upgradeTest) test(ctx context.Context) error {
 		return err
 	}
 	return t.withCluster(ctx, "mixed", []string{t.released, t.Program, t.released}, func(ctx context.Context) error {
-		if err := t.addMember(t.released, "127.0.0.1:0"); err != nil {
+		if err := t.addReleasedMember(); err != nil {
 			return err
 		}
 		return t.checkStatus(ctx, "a released member joined the cluster of both versions")
@@ -122,23 +120,20 @@ func (t *upgradeTest) test(ctx context.Context) error {
 
 // withCluster forms a cluster with one member for each of the given executables. It then calls the given function while clients
 // write to the cluster.
-func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) error {
-	t.name, t.members, t.peerAddrs = name, nil, nil
-	for range programs {
-		addr, release, err := loopback.Reserve()
-		if err != nil {
-			return err
-		}
-		defer release()
-		t.peerAddrs = append(t.peerAddrs, addr)
+func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) (err error) {
+	t.name = name
+	dir := filepath.Join(t.Dir, "cluster-"+name)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
 	}
-	defer func() {
-		for _, m := range t.members {
-			m.Kill()
-		}
-	}()
-	for i, program := range programs {
-		if err := t.addMember(program, t.peerAddrs[i]); err != nil {
+	t.Cluster, err = cluster.New(cluster.Config{Program: t.released, Dir: dir, Size: len(programs)})
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	for i, m := range t.Members {
+		m.Program = programs[i]
+		if err := t.join(m); err != nil {
 			return err
 		}
 	}
@@ -149,7 +144,7 @@ func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []s
 	if t.isLast {
 		pause = writePause
 	}
-	w, err := startWriter(ctx, t.members, pause)
+	w, err := startWriter(ctx, t.Members, pause)
 	if err != nil {
 		return err
 	}
@@ -158,28 +153,26 @@ func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []s
 		return err
 	}
 	w.stop()
-	return w.check(ctx, t.members)
+	return w.check(ctx, t.Members)
 }
 
-func (t *upgradeTest) dataDir(member string) string { return filepath.Join(t.Dir, t.name+"-"+member) }
-
-// addMember starts a new member.
-func (t *upgradeTest) addMember(program, peerAddr string) error {
-	clientAddr, release, err := loopback.Reserve()
+// addReleasedMember starts one more member, which runs the released program.
+func (t *upgradeTest) addReleasedMember() error {
+	m, err := t.Add()
 	if err != nil {
 		return err
 	}
-	defer release() // the member uses the TCP port from now on
-	name := fmt.Sprintf("n%d", len(t.members)+1)
-	dir := t.dataDir(name)
-	m := &cluster.Member{Name: name, ClientAddr: clientAddr, Program: program, LogFile: dir + ".log", Args: []string{
-		"serve", "--cluster", t.name, "--secret-file", filepath.Join(t.Dir, "secret"), "--name", name, "--data-dir", dir,
-		"--client-addr", clientAddr, "--peer-addr", peerAddr, "--gossip-addr", "127.0.0.1:0", "--no-multicast",
-	}}
-	for _, addr := range t.peerAddrs {
+	m.PeerAddr = "127.0.0.1:0"
+	return t.join(m)
+}
+
+// join starts a new member, which finds the cluster through the first three members.
+func (t *upgradeTest) join(m *cluster.Member) error {
+	m.Args = m.ServeArgs("--cluster", t.name, "--secret-file", filepath.Join(t.Dir, "secret"),
+		"--peer-addr", m.PeerAddr, "--gossip-addr", "127.0.0.1:0", "--no-multicast")
+	for _, addr := range t.PeerAddrs()[:3] {
 		m.Args = append(m.Args, "--join", addr)
 	}
-	t.members = append(t.members, m)
 	return m.Start()
 }
 
@@ -189,7 +182,7 @@ func (t *upgradeTest) checkStatus(ctx context.Context, step string) error {
 	start := time.Now()
 	err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
 		for _, program := range []string{t.released, t.Program} {
-			for _, m := range t.members {
+			for _, m := range t.Members {
 				out, err := exec.CommandContext(ctx, program, "cluster", "status", "--endpoints", m.ClientAddr).CombinedOutput()
 				if err := errors.Join(err, t.checkOutput(string(out))); err != nil {
 					return fmt.Errorf("%s cluster status --endpoints %s (%s): %w:\n%s", filepath.Base(program), m.ClientAddr, m.Name, err, out)
@@ -201,7 +194,7 @@ func (t *upgradeTest) checkStatus(ctx context.Context, step string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", step, err)
 	}
-	fmt.Printf("%s: both versions show all %d members after %v\n", step, len(t.members), time.Since(start).Round(time.Millisecond))
+	fmt.Printf("%s: both versions show all %d members after %v\n", step, len(t.Members), time.Since(start).Round(time.Millisecond))
 	return nil
 }
 
@@ -211,7 +204,7 @@ func (t *upgradeTest) checkOutput(out string) error {
 	if !regexp.MustCompile(`^3 of 3 voters`).MatchString(out) {
 		return errors.New("first line of the cluster status does not report 3 of 3 voters")
 	}
-	for _, m := range t.members {
+	for _, m := range t.Members {
 		if !regexp.MustCompile(`(?m)^` + m.Name + ` +(leader|follower|learner) `).MatchString(out) {
 			return fmt.Errorf("no line describes %s", m.Name)
 		}

@@ -30,7 +30,7 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 		return err
 	}
 	fmt.Printf("before the upgrade, the new program reports reversible: %v\n", before.Reversible)
-	n1, n2, n3 := t.members[0], t.members[1], t.members[2]
+	n1, n2, n3 := t.Members[0], t.Members[1], t.Members[2]
 	// Upgrade n1 and n2, downgrade n1, and then upgrade n1 and n3. The downgrade is possible because one member, n3, still runs the old
 	// version.
 	for _, step := range []struct {
@@ -54,7 +54,7 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := t.addMember(t.released, "127.0.0.1:0"); err != nil {
+	if err := t.addReleasedMember(); err != nil {
 		return err
 	}
 	if err := t.checkStatus(ctx, "a released member joined the upgraded cluster"); err != nil {
@@ -149,7 +149,7 @@ func (t *upgradeTest) advice(ctx context.Context) (advice, error) {
 // concord runs a client command of the new binary against all running members.
 func (t *upgradeTest) concord(ctx context.Context, input, args string) (string, error) {
 	var endpoints []string
-	for _, m := range t.members {
+	for _, m := range t.Members {
 		if m.Process != nil {
 			endpoints = append(endpoints, m.ClientAddr)
 		}
@@ -192,7 +192,7 @@ func (t *upgradeTest) writeAllFormats(ctx context.Context) error {
 		for i, newest := range t.snapshots() {
 			if newest == old[i] {
 				_, err := t.concord(ctx, large, "put large/fill -")
-				return errors.Join(err, fmt.Errorf("member %s has not written a new snapshot", t.members[i].Name))
+				return errors.Join(err, fmt.Errorf("member %s has not written a new snapshot", t.Members[i].Name))
 			}
 		}
 		return nil
@@ -205,8 +205,8 @@ func (t *upgradeTest) writeAllFormats(ctx context.Context) error {
 
 // snapshots returns the names of the snapshot files of each member.
 func (t *upgradeTest) snapshots() (files []string) {
-	for _, m := range t.members {
-		names, _ := filepath.Glob(filepath.Join(t.dataDir(m.Name), "snap", "*.snap")) // the pattern is valid
+	for _, m := range t.Members {
+		names, _ := filepath.Glob(filepath.Join(m.DataDir, "snap", "*.snap")) // the pattern is valid
 		files = append(files, strings.Join(names, " "))
 	}
 	return files

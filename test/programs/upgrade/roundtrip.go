@@ -33,7 +33,7 @@ func (t *upgradeTest) roundTrip(ctx context.Context) error {
 	}
 	kill := false
 	for _, program := range []string{t.Program, t.released, t.Program} {
-		for _, m := range t.members {
+		for _, m := range t.Members {
 			if err := t.checkAndReplace(ctx, m, program, kill); err != nil {
 				return err
 			}
@@ -61,7 +61,7 @@ func (t *upgradeTest) checkAndReplace(ctx context.Context, m *cluster.Member, pr
 		return err
 	}
 	for _, checker := range []string{t.Program, t.released} {
-		if out, err := exec.CommandContext(ctx, checker, "check", t.dataDir(m.Name)).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(ctx, checker, "check", m.DataDir).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s check, after %s has run %s (killed: %v): %w:\n%s",
 				filepath.Base(checker), m.Name, filepath.Base(m.Program), kill, err, out)
 		}
@@ -80,8 +80,8 @@ func (t *upgradeTest) checkUndamaged(ctx context.Context, ids map[string]string)
 	if !maps.Equal(now, ids) {
 		return fmt.Errorf("the members are %v, want %v", now, ids)
 	}
-	for _, m := range t.members {
-		dir := t.dataDir(m.Name)
+	for _, m := range t.Members {
+		dir := m.DataDir
 		for _, pattern := range []string{dir + ".aside*", filepath.Join(dir, "aside*")} {
 			if renamed, _ := filepath.Glob(pattern); len(renamed) > 0 { // the pattern is valid
 				return fmt.Errorf("%s has renamed its data to %s", m.Name, renamed[0])
