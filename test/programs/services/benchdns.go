@@ -111,7 +111,7 @@ func (t *test) startDNSServers(ctx context.Context) ([]dnsServer, error) {
 		return nil, err
 	}
 	servers := []dnsServer{
-		{"Concord", memberAddrs(dnsPort)[0], []*cluster.Process{t.members[0].Process}},
+		{"Concord", memberAddrs(dnsPort)[0], []*cluster.Process{t.Members[0].Process}},
 		{"CoreDNS on etcd", "127.0.0.1:1053", []*cluster.Process{coreDNS, etcd}},
 		{"CoreDNS on etcd, with cache", "127.0.0.1:1054", []*cluster.Process{coreDNS, etcd}},
 	}
@@ -142,7 +142,7 @@ func (t *test) writeBenchRecords(ctx context.Context) (addrs []string, _ error) 
 		for j := range benchInstances {
 			in := service.Instance{Service: fmt.Sprint("s", i), Address: fmt.Sprintf("10.1.%d.%d", i, j+1), Port: instancePort}
 			addrs = append(addrs, in.Address)
-			_, err := service.Put(ctx, t.client, in, time.Hour)
+			_, err := service.Put(ctx, t.Client, in, time.Hour)
 			_, etcdErr := kv.Put(ctx, etcd, fmt.Sprintf("/skydns/concord/service/%s/i%d", in.Service, j), fmt.Sprintf(`{"host":%q,"port":%d}`, in.Address, in.Port))
 			if err := errors.Join(err, etcdErr); err != nil {
 				return nil, err

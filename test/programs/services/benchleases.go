@@ -92,14 +92,14 @@ func registerInstances(ctx context.Context, c *client.Client, i int) (r *service
 // no lease expires in this time: an expiry would delete keys and thus change the revision.
 func (t *test) measureRenewals(ctx context.Context) error {
 	all := kv.Range{Key: []byte(service.Prefix), End: kv.Prefix([]byte(service.Prefix)), CountOnly: true}
-	first, err := t.client.Range(ctx, all)
-	leader, leaderErr := t.leader(ctx, nil)
+	first, err := t.Client.Range(ctx, all)
+	leader, leaderErr := t.Leader(ctx)
 	if err := errors.Join(err, leaderErr); err != nil {
 		return err
 	}
 	percent := make([]float64, memberCount)
 	var group errgroup.Group
-	for i, m := range t.members {
+	for i, m := range t.Members {
 		group.Go(func() (err error) {
 			percent[i], err = cpuPercent(ctx, m.Process, leaseTTL)
 			return err
@@ -108,14 +108,14 @@ func (t *test) measureRenewals(ctx context.Context) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	last, err := t.client.Range(ctx, all)
+	last, err := t.Client.Range(ctx, all)
 	if err == nil && (last.Count != leaseClients*instancesPerClient || last.Revision != first.Revision) {
 		err = fmt.Errorf("the registrations changed during the measurement: %d service instances exist, revision %d before and %d after", last.Count, first.Revision, last.Revision)
 	}
-	if now, leaderErr := t.leader(ctx, nil); now != leader {
+	if now, leaderErr := t.Leader(ctx); now != leader {
 		err = errors.Join(err, leaderErr, errors.New("the leader has changed during the measurement"))
 	}
-	for i, m := range t.members {
+	for i, m := range t.Members {
 		fmt.Printf("%s (leader: %t) used %.1f %% of one core during %v\n", m.Name, m == leader, percent[i], leaseTTL)
 	}
 	return err

@@ -66,7 +66,7 @@ func (t *test) clients(ctx context.Context) error {
 	if err := awaitClients(ctx, "start", running); err != nil {
 		return err
 	}
-	for _, m := range t.members {
+	for _, m := range t.Members {
 		m.Kill()
 		if running, err = t.addInstances(ctx, running, 2); err != nil {
 			return err
@@ -75,7 +75,7 @@ func (t *test) clients(ctx context.Context) error {
 			return err
 		}
 		running = running[2:]
-		if err := errors.Join(awaitClients(ctx, "kill -9 of "+m.Name+" and of an instance", running), t.startMembers(ctx)); err != nil {
+		if err := errors.Join(awaitClients(ctx, "kill -9 of "+m.Name+" and of an instance", running), t.Start(ctx)); err != nil {
 			return err
 		}
 	}
@@ -233,7 +233,7 @@ func (t *test) checkLargeService(ctx context.Context) error {
 	for i := range size {
 		group.Go(func() error {
 			in := service.Instance{Service: "large", Address: fmt.Sprintf("10.1.%d.%d", 100+i/250, 1+i%250), Port: instancePort}
-			_, err := service.Put(ctx, t.client, in, time.Hour)
+			_, err := service.Put(ctx, t.Client, in, time.Hour)
 			return err
 		})
 	}

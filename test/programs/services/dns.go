@@ -52,7 +52,7 @@ func query(ctx context.Context, server, name string) (a answer, _ error) {
 
 // checkAnswer returns an error unless each running member returns the expected DNS answer for the named service.
 func (t *test) checkAnswer(ctx context.Context, name string, want answer) error {
-	for i, m := range t.members {
+	for i, m := range t.Members {
 		if m.Process == nil {
 			continue
 		}

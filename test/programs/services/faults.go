@@ -124,11 +124,11 @@ func (t *test) stopMembers(ctx context.Context, end time.Time, h *history) error
 			if err := cluster.Pause(ctx, between(rng, time.Second, 3*time.Second)); err != nil || time.Now().After(end) {
 				return err
 			}
-			leader, err := t.leader(ctx, nil)
+			leader, err := t.Leader(ctx)
 			if err != nil {
 				return err
 			}
-			f := fault{member: slices.Index(t.members, leader), signal: []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTERM}[kind/2]}
+			f := fault{member: slices.Index(t.Members, leader), signal: []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTERM}[kind/2]}
 			f.leader = kind%2 == 0
 			if !f.leader {
 				f.member = (f.member + 1 + rng.IntN(memberCount-1)) % memberCount
@@ -144,7 +144,7 @@ func (t *test) stopMembers(ctx context.Context, end time.Time, h *history) error
 
 // inject stops a member for at least the given duration. It stores the fault's timestamps in f.
 func (t *test) inject(ctx context.Context, f *fault, duration time.Duration) (err error) {
-	m := t.members[f.member]
+	m := t.Members[f.member]
 	f.began = time.Now()
 	defer func() {
 		f.current = time.Now()
@@ -158,11 +158,11 @@ func (t *test) inject(ctx context.Context, f *fault, duration time.Duration) (er
 	case syscall.SIGTERM:
 		err = m.Terminate()
 	default:
-		err = m.Cmd.Process.Signal(f.signal)
+		err = m.Pause()
 	}
 	f.elected = f.began
 	if err == nil && f.leader {
-		_, err = t.leader(ctx, m)
+		_, err = cluster.Leader(ctx, t.Client, patience, t.Others(m))
 		f.elected = time.Now()
 	}
 	if err := errors.Join(err, cluster.Pause(ctx, time.Until(f.began.Add(duration)))); err != nil {
@@ -170,12 +170,12 @@ func (t *test) inject(ctx context.Context, f *fault, duration time.Duration) (er
 	}
 	f.resumed = time.Now()
 	if f.signal == syscall.SIGSTOP {
-		err = m.Cmd.Process.Signal(syscall.SIGCONT)
+		err = m.Resume()
 	} else {
 		err = m.Start()
 	}
 	if err == nil {
-		err = awaitCurrent(ctx, m)
+		err = t.WaitReady(ctx, m)
 	}
 	return err
 }

@@ -62,7 +62,7 @@ func (t *test) partition(ctx context.Context) error {
 			return errors.Join(t.cutOff(ctx, 0, 1, 2), holdForwarded(ctx, moved, 3, "web"))
 		}},
 		step{"all clients receive the last addresses from the only running member", func() error {
-			t.killMembers(t.members[1])
+			t.killMembers(t.Members[1])
 			return holdForwarded(ctx, moved, 3, "web")
 		}},
 	)
@@ -82,11 +82,11 @@ func (t *test) startCoreDNS(members string) error {
 const firstGroup = "4001"
 
 func (t *test) restartWithGroup(ctx context.Context) error {
-	m := t.members[0]
+	m := t.Members[0]
 	m.Kill()
 	m.Args = append([]string{"--regid", firstGroup, "--keep-groups", m.Program}, m.Args...)
 	m.Program = "setpriv"
-	return t.startMembers(ctx)
+	return t.Start(ctx)
 }
 
 // cutOff isolates the given members with firewall rules, and waits until they have no leader. It blocks the incoming peer connections
@@ -106,7 +106,7 @@ func (t *test) cutOff(ctx context.Context, members ...int) error {
 			question := new(dns.Msg).SetQuestion("nosuch.service.concord.", dns.TypeA)
 			response, _, err := new(dns.Client).ExchangeContext(ctx, question, memberAddrs(dnsPort)[i])
 			if err == nil && response.Rcode != dns.RcodeServerFailure {
-				err = fmt.Errorf("%s responded with %s for an unknown service, want SERVFAIL", t.members[i].Name, dns.RcodeToString[response.Rcode])
+				err = fmt.Errorf("%s responded with %s for an unknown service, want SERVFAIL", t.Members[i].Name, dns.RcodeToString[response.Rcode])
 			}
 			return err
 		})

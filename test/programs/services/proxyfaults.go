@@ -35,10 +35,10 @@ func (t *test) proxyFaults(ctx context.Context) error {
 	}
 	put := func(id, address string, weight int, check *service.Check) error {
 		web := service.Instance{Service: "web", ID: id, Address: address, Port: instancePort, Weight: weight, Check: check}
-		_, err := service.Put(ctx, t.client, web, time.Hour)
+		_, err := service.Put(ctx, t.Client, web, time.Hour)
 		return err
 	}
-	remove := func(id string) error { return service.Deregister(ctx, t.client, "web", id) }
+	remove := func(id string) error { return service.Deregister(ctx, t.Client, "web", id) }
 	return runSteps(
 		step{"the proxies use the weights 256 and 768", func() error {
 			err := errors.Join(put("a", in[0].addr, 256, nil), put("b", in[1].addr, 768, nil), t.startNginx(), t.startHAProxy())
@@ -58,10 +58,10 @@ func (t *test) proxyFaults(ctx context.Context) error {
 			if err := errors.Join(remove("c"), awaitBackends(ctx, in[:2]...)); err != nil {
 				return err
 			}
-			for _, m := range t.members {
+			for _, m := range t.Members {
 				m.Kill()
 			}
-			return errors.Join(cluster.Pause(ctx, haproxyHold+10*time.Second), awaitBackends(ctx, in[:2]...), t.startMembers(ctx))
+			return errors.Join(cluster.Pause(ctx, haproxyHold+10*time.Second), awaitBackends(ctx, in[:2]...), t.Start(ctx))
 		}},
 		step{"the proxies stop using the last instance when its check fails", func() error {
 			closedPort := &service.Check{URL: "tcp://" + in[0].addr + ":1", Interval: 200 * time.Millisecond}

@@ -45,7 +45,7 @@ func (t *test) records(ctx context.Context) error {
 		{Service: "api", Address: "10.1.0.1", Port: 80, Tags: []string{"v1.2"}}, {Service: "api", Address: "fd00::1", Port: 80},
 		{Service: "alias", Address: "api.service.concord", Port: 81}, {Service: "dangling", Address: "nosuch.service.concord", Port: 82},
 	} {
-		if _, err := service.Put(ctx, t.client, in, time.Hour); err != nil {
+		if _, err := service.Put(ctx, t.Client, in, time.Hour); err != nil {
 			return err
 		}
 	}

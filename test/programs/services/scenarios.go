@@ -29,16 +29,16 @@ func (t *test) quorum(ctx context.Context) error {
 	}
 	want, expiry := answer{addrs: addrsOf(instances)}, t.ttl+crashMargin
 	steps := []step{{"the leader responds after both followers were killed", func() error {
-		leader, err := t.leader(ctx, nil)
+		leader, err := t.Leader(ctx)
 		if err != nil {
 			return err
 		}
 		t.killMembers(leader)
 		return t.holdAnswer(ctx, "web", want, expiry)
 	}}}
-	for _, m := range t.members {
+	for _, m := range t.Members {
 		steps = append(steps, step{m.Name + " responds after kill -9 and a restart without other members", func() error {
-			t.killMembers(nil)
+			t.Kill()
 			if err := m.Start(); err != nil {
 				return err
 			}
@@ -46,7 +46,7 @@ func (t *test) quorum(ctx context.Context) error {
 		}})
 	}
 	return runSteps(append(steps, step{"no instance disappears when the quorum returns", func() error {
-		if err := t.startMembers(ctx); err != nil {
+		if err := t.Start(ctx); err != nil {
 			return err
 		}
 		return errors.Join(cluster.Pause(ctx, cleanLimit), t.holdAnswer(ctx, "web", want, expiry))
@@ -55,7 +55,7 @@ func (t *test) quorum(ctx context.Context) error {
 
 // killMembers kills all members other than except.
 func (t *test) killMembers(except *cluster.Member) {
-	for _, m := range t.members {
+	for _, m := range t.Members {
 		if m != except {
 			m.Kill()
 		}
@@ -98,7 +98,7 @@ func (t *test) massFailure(ctx context.Context) error {
 			return t.awaitAnswer(ctx, "small", answer{addrs: addrsOf(small[:1])})
 		}},
 		step{"the mass failure continues after kill -9 and a restart of the leader", func() error {
-			if err := errors.Join(t.holdAnswer(ctx, "web", retained, time.Second), t.killLeader(ctx), t.startMembers(ctx)); err != nil {
+			if err := errors.Join(t.holdAnswer(ctx, "web", retained, time.Second), t.killLeader(ctx), t.Start(ctx)); err != nil {
 				return err
 			}
 			return errors.Join(cluster.Pause(ctx, cleanLimit), t.holdAnswer(ctx, "web", retained, time.Second))
@@ -166,7 +166,7 @@ func (t *test) healthChecks(ctx context.Context) error {
 			return t.awaitUp(ctx, "db", instances)
 		}},
 		step{"the instances remain after the restart of the member", func() error {
-			return errors.Join(t.startMembers(ctx), cluster.Pause(ctx, cleanLimit), t.holdAnswer(ctx, "db", all, time.Second))
+			return errors.Join(t.Start(ctx), cluster.Pause(ctx, cleanLimit), t.holdAnswer(ctx, "db", all, time.Second))
 		}},
 	)
 }
@@ -175,7 +175,7 @@ func (t *test) healthChecks(ctx context.Context) error {
 // because DNS returns instances with an unknown state if no instance is up.
 func (t *test) awaitUp(ctx context.Context, name string, instances []*instance) error {
 	err := cluster.Retry(ctx, patience, func(ctx context.Context) error {
-		s, err := service.Lookup(ctx, t.client, name)
+		s, err := service.Lookup(ctx, t.Client, name)
 		if err == nil && slices.ContainsFunc(s.Instances, func(in service.Instance) bool { return in.State != service.Up }) {
 			err = fmt.Errorf("not all service instances have the state up: %+v", s.Instances)
 		}

@@ -160,7 +160,7 @@ func startRequests(ctx context.Context, urls ...string) (stop func() error) {
 func (t *test) benchTemplate(ctx context.Context) error {
 	const instances, changes = 1000, 30
 	put := func(port int) error {
-		_, err := service.Put(ctx, t.client, service.Instance{Service: "web", Address: "10.1.0.1", Port: port, Tags: []string{"v2"}}, time.Hour)
+		_, err := service.Put(ctx, t.Client, service.Instance{Service: "web", Address: "10.1.0.1", Port: port, Tags: []string{"v2"}}, time.Hour)
 		return err
 	}
 	for port := 1; port <= instances; port++ {

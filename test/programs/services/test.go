@@ -17,8 +17,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
@@ -52,9 +50,8 @@ func endpointsFrom(i int) []string {
 // test contains the cluster and the other processes of one test or benchmark.
 type test struct {
 	options
-	dir     string
-	members []*cluster.Member
-	client  *client.Client
+	*cluster.Cluster
+	dir string
 	// pidFiles contains the paths of the daemons' PID files. Each PID is also the ID of that daemon's process group.
 	pidFiles []string
 
@@ -68,9 +65,6 @@ func runPart(ctx context.Context, o options, p part) (err error) {
 	if t.dir, err = os.MkdirTemp(o.Dir, p.name+"-"); err != nil {
 		return err
 	}
-	if t.client, err = client.New(client.Config{Endpoints: memberAddrs(clientPort)}); err != nil {
-		return err
-	}
 	defer t.stop()
 	if err := t.startCluster(ctx); err != nil {
 		return err
@@ -78,83 +72,33 @@ func runPart(ctx context.Context, o options, p part) (err error) {
 	return p.run(t, ctx)
 }
 
-func (t *test) startCluster(ctx context.Context) error {
+func (t *test) startCluster(ctx context.Context) (err error) {
 	secret := filepath.Join(t.dir, "secret")
 	if err := os.WriteFile(secret, []byte(concord.NewSecret()), 0o600); err != nil {
 		return err
 	}
-	var peers []string
-	for i, addr := range memberAddrs(peerPort) {
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, addr))
-	}
-	for i, peer := range peers {
-		name, peerAddr, _ := strings.Cut(peer, "=")
-		m := &cluster.Member{Name: name, ClientAddr: memberAddrs(clientPort)[i], Program: "concord", LogFile: filepath.Join(t.dir, name+".log")}
-		m.Args = []string{
-			"serve", "--name", name, "--data-dir", filepath.Join(t.dir, name), "--client-addr", m.ClientAddr, "--peer-addr", peerAddr,
-			"--peers", strings.Join(peers, ","), "--secret-file", secret, "--dns-addr", memberAddrs(dnsPort)[i],
-			"--insecure", "--allowed-hosts", clusterHost,
-		}
-		t.members = append(t.members, m)
-	}
-	return t.startMembers(ctx)
-}
-
-// startMembers starts the members that are stopped, and waits until all members are up to date.
-func (t *test) startMembers(ctx context.Context) error {
-	for _, m := range t.members {
-		if m.Process == nil {
-			if err := m.Start(); err != nil {
-				return err
-			}
-		}
-	}
-	for _, m := range t.members {
-		if err := awaitCurrent(ctx, m); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// awaitCurrent waits until a member completes a linearizable read. The member has then applied all
-// earlier changes.
-func awaitCurrent(ctx context.Context, m *cluster.Member) error {
-	c, err := client.New(client.Config{Endpoints: []string{m.ClientAddr}, MaxBackoff: 20 * time.Millisecond})
+	t.Cluster, err = cluster.New(cluster.Config{
+		Program: "concord", Dir: t.dir, Size: memberCount, Timeout: patience,
+		Flags: []string{"--secret-file", secret, "--insecure", "--allowed-hosts", clusterHost},
+		Customize: func(i int, m *cluster.Member) {
+			m.ClientAddr = memberAddrs(clientPort)[i]
+			m.PeerAddr = memberAddrs(peerPort)[i]
+		},
+	})
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	done := make(chan error, 1)
-	go func() {
-		done <- cluster.Retry(ctx, patience, func(ctx context.Context) error {
-			_, err := c.Range(ctx, kv.Range{Key: []byte("any")})
-			return err
-		})
-	}()
-	select {
-	case err := <-done:
-		return err
-	case <-m.Ended:
-		cancel()
-		<-done
-		return fmt.Errorf("%s has ended:\n%s", m.Name, m.Output())
+	for i, m := range t.Members {
+		m.Args = append(m.Args, "--dns-addr", memberAddrs(dnsPort)[i])
 	}
-}
-
-// leader waits until a running member is the leader, and returns it. It never returns the member in the parameter "except".
-func (t *test) leader(ctx context.Context, except *cluster.Member) (*cluster.Member, error) {
-	candidates := slices.DeleteFunc(slices.Clone(t.members), func(m *cluster.Member) bool { return m == except || m.Process == nil })
-	return cluster.Leader(ctx, t.client, patience, candidates)
+	return t.Start(ctx)
 }
 
 func (t *test) killLeader(ctx context.Context) error {
-	leader, err := t.leader(ctx, nil)
+	leader, err := t.Leader(ctx)
 	if err == nil {
 		leader.Kill()
-		_, err = t.leader(ctx, nil)
+		_, err = t.Leader(ctx)
 	}
 	return err
 }
@@ -187,10 +131,7 @@ func (t *test) stop() {
 			<-p.Ended
 		}
 	}
-	for _, m := range t.members {
-		m.Kill()
-	}
-	_ = t.client.Close() // all calls have ended
+	t.Close()
 }
 
 // step is one step of a scenario.
