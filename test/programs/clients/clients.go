@@ -37,7 +37,7 @@ func (s *scenario) startClients(ctx context.Context) error {
 	if s.failover {
 		endpoints = withPort(clusterName)
 	}
-	first, err := kv.Put(ctx, s.store, counterKey, "0")
+	first, err := kv.Put(ctx, s.Client, counterKey, "0")
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (s *scenario) waitProgress(ctx context.Context) error {
 func (s *scenario) waitInstances(ctx context.Context, suffix string, want int) error {
 	return cluster.Retry(ctx, timeout, func(ctx context.Context) error {
 		for _, name := range names {
-			if found, err := service.Lookup(ctx, s.store, name+suffix); err != nil || len(found.Instances) != want {
+			if found, err := service.Lookup(ctx, s.Client, name+suffix); err != nil || len(found.Instances) != want {
 				return errors.Join(err, fmt.Errorf("the service %s has %d instances instead of %d", name+suffix, len(found.Instances), want))
 			}
 		}
@@ -132,7 +132,7 @@ func (s *scenario) finish(ctx context.Context) error {
 	if _, err := s.waitLeader(ctx); err != nil {
 		return err
 	}
-	s.members[0].Kill()
+	s.Members[0].Kill()
 	if err := os.WriteFile(s.path("stop"), nil, 0o600); err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (s *scenario) finish(ctx context.Context) error {
 	for _, p := range s.clients {
 		p.killGroup()
 	}
-	counter, err := readCounter(ctx, s.store)
+	counter, err := readCounter(ctx, s.Client)
 	if err != nil {
 		return err
 	}
@@ -161,12 +161,12 @@ func (s *scenario) finish(ctx context.Context) error {
 // checkFence checks that the fencing token has increased with each write under the lock. If two tokens are equal, a write was executed
 // twice.
 func (s *scenario) checkFence(ctx context.Context) error {
-	end, err := kv.Put(ctx, s.store, fencedKey, "end")
+	end, err := kv.Put(ctx, s.Client, fencedKey, "end")
 	if err != nil {
 		return err
 	}
 	last := 0
-	for batch, err := range s.store.Watch(ctx, kv.WatchRequest{Key: []byte(fencedKey), Start: s.start}) {
+	for batch, err := range s.Client.Watch(ctx, kv.WatchRequest{Key: []byte(fencedKey), Start: s.start}) {
 		if err != nil {
 			return err
 		}

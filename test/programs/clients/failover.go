@@ -68,9 +68,9 @@ func (s *scenario) failOver(ctx context.Context) error {
 		name   string
 		inject func() error
 	}{
-		{"a member is paused", func() error { return s.pause(ctx, s.members[0]) }},
+		{"a member is paused", func() error { return s.pause(ctx, s.Members[0]) }},
 		{"a member drops packets", func() error { return s.drop(ctx, addresses[1]) }},
-		{"a member has no leader", func() error { return s.disconnect(ctx, s.members[2]) }},
+		{"a member has no leader", func() error { return s.disconnect(ctx, s.Members[2]) }},
 		{"the name has moved", func() error { return errors.Join(s.writeHosts(addresses[3:6]), s.move(ctx, addresses[3:6])) }},
 		{"the profile has moved", func() error {
 			return errors.Join(s.saveProfiles(withPort(addresses[6:]...)), s.move(ctx, addresses[6:]))
@@ -95,11 +95,9 @@ func (s *scenario) drop(ctx context.Context, ip string) error {
 // move restarts all members with new client addresses. It restarts them at the same time, so that no client can learn the new addresses
 // from a member.
 func (s *scenario) move(ctx context.Context, ips []string) (err error) {
-	for _, m := range s.members {
-		m.Kill()
-	}
+	s.Kill()
 	for i, addr := range withPort(ips...) {
-		m := s.members[i]
+		m := s.Members[i]
 		m.Args[slices.Index(m.Args, m.ClientAddr)], m.ClientAddr = addr, addr
 		err = errors.Join(err, m.Start())
 	}

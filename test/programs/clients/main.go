@@ -107,7 +107,7 @@ func (s *scenario) injectFaults(ctx context.Context) error {
 		}
 		fault, started := faults[i%len(faults)], time.Now()
 		if i >= len(faults) {
-			fault, m = faults[random.IntN(len(faults))], s.members[random.IntN(len(s.members))]
+			fault, m = faults[random.IntN(len(faults))], s.Members[random.IntN(len(s.Members))]
 		}
 		if err := fault.inject(ctx, m); err != nil {
 			return fmt.Errorf("%s %s: %w", fault.name, m.Name, err)

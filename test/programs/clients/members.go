@@ -11,22 +11,18 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 type scenario struct {
 	options
-	members  []*cluster.Member
-	proxy    *cluster.Proxy
+	*cluster.Cluster
 	profile  profile.Profile
-	store    *client.Client
 	clients  map[string]*process
 	start    kv.Revision // before the first write of a client
 	cleanups []func()
@@ -50,37 +46,26 @@ func (s *scenario) startMembers(ctx context.Context) (err error) {
 	if err := errors.Join(err, command(s.Program, "init", s.path("keys"), "--host", strings.Join(hosts, ","))); err != nil {
 		return err
 	}
-	var addrs, peers []string
-	for range 6 {
-		addr, release, err := loopback.Reserve()
-		if err != nil {
-			return err
-		}
-		addrs, s.cleanups = append(addrs, addr), append(s.cleanups, release)
-	}
-	clientAddrs, peerAddrs := addrs[:3], addrs[3:]
-	if s.failover {
-		clientAddrs = withPort(addresses...)
-	}
-	if s.proxy, err = cluster.NewProxy(peerAddrs); err != nil {
+	s.Cluster, err = cluster.New(cluster.Config{
+		Program: s.Program, Dir: s.Dir, Size: 3, Proxy: true, Timeout: timeout,
+		Flags: []string{"--dns-addr", "off", "--tls-cert", s.path("keys/server.pem"), "--tls-key", s.path("keys/server.key")},
+		Customize: func(i int, m *cluster.Member) {
+			if s.failover {
+				m.ClientAddr = withPort(addresses...)[i]
+			}
+		},
+	})
+	if err != nil {
 		return err
 	}
-	s.cleanups = append(s.cleanups, s.proxy.Close)
-	for i := range peerAddrs {
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, s.proxy.Addr(i)))
+	s.cleanups = append(s.cleanups, s.Close)
+	if err := s.Launch(); err != nil {
+		return err
 	}
-	for i, addr := range clientAddrs[:3] {
-		name := fmt.Sprint("n", i+1)
-		m := &cluster.Member{Name: name, ClientAddr: addr, Program: s.Program, LogFile: s.path(name + ".log"), Args: []string{
-			"serve", "--name", name, "--data-dir", s.path(name), "--client-addr", addr, "--peer-addr", peerAddrs[i], "--dns-addr", "off",
-			"--peers", strings.Join(peers, ","), "--tls-cert", s.path("keys/server.pem"), "--tls-key", s.path("keys/server.key"),
-		}}
-		s.members, s.cleanups = append(s.members, m), append(s.cleanups, m.Kill)
-		if err := m.Start(); err != nil {
-			return err
-		}
+	if s.failover {
+		return s.connect(ctx, withPort(addresses...))
 	}
-	return s.connect(ctx, clientAddrs)
+	return s.connect(ctx, s.Endpoints())
 }
 
 func (s *scenario) connect(ctx context.Context, endpoints []string) error {
@@ -110,23 +95,21 @@ func (s *scenario) connect(ctx context.Context, endpoints []string) error {
 	if err != nil {
 		return err
 	}
-	if s.store, err = client.New(client.Config{Endpoints: endpoints, Token: s.profile.Token, LoadTLS: loadTLS, Timeout: timeout}); err != nil {
+	if err := s.Connect(client.Config{Endpoints: endpoints, Token: s.profile.Token, LoadTLS: loadTLS, Timeout: timeout}); err != nil {
 		return err
 	}
-	s.cleanups = append(s.cleanups, func() { _ = s.store.Close() })
 	_, err = s.waitLeader(ctx)
 	return err
 }
 
-// waitLeader waits until all members follow a leader, and records their IDs.
+// waitLeader waits until all members follow a leader, and records the cluster ID.
 func (s *scenario) waitLeader(ctx context.Context) (*cluster.Member, error) {
-	for i, m := range s.members {
+	for _, m := range s.Members {
 		err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
-			status, err := s.store.Status(ctx, m.ClientAddr)
+			status, err := s.Client.Status(ctx, m.ClientAddr)
 			if err != nil || status.Leader == 0 {
 				return errors.Join(fmt.Errorf("%s has no leader", m.Name), err)
 			}
-			s.proxy.SetID(uint64(status.Member), i)
 			s.profile.ClusterID = status.Cluster.String()
 			return nil
 		})
@@ -134,7 +117,7 @@ func (s *scenario) waitLeader(ctx context.Context) (*cluster.Member, error) {
 			return nil, err
 		}
 	}
-	return cluster.Leader(ctx, s.store, timeout, s.members)
+	return s.Leader(ctx)
 }
 
 // Each of the following faults lasts until all clients have made progress without the affected member.
@@ -145,22 +128,24 @@ func (s *scenario) kill(ctx context.Context, m *cluster.Member) error {
 }
 
 func (s *scenario) pause(ctx context.Context, m *cluster.Member) error {
-	return errors.Join(m.Cmd.Process.Signal(syscall.SIGSTOP), s.waitProgress(ctx), m.Cmd.Process.Signal(syscall.SIGCONT))
+	return errors.Join(m.Pause(), s.waitProgress(ctx), m.Resume())
 }
 
 func (s *scenario) disconnect(ctx context.Context, m *cluster.Member) error {
-	s.proxy.Cut(slices.Index(s.members, m), true, true)
-	defer s.proxy.Heal()
+	if err := s.Cut(ctx, m, cluster.Both); err != nil {
+		return err
+	}
+	defer s.Heal()
 	return s.waitProgress(ctx)
 }
 
 // outage pauses all members until the clients have lost their leases, and then kills one member.
 func (s *scenario) outage(ctx context.Context, m *cluster.Member) error {
-	signalAll := func(signal os.Signal) (err error) {
-		for _, m := range s.members {
-			err = errors.Join(err, m.Cmd.Process.Signal(signal))
+	forAll := func(action func(*cluster.Member) error) (err error) {
+		for _, m := range s.Members {
+			err = errors.Join(err, action(m))
 		}
 		return err
 	}
-	return errors.Join(signalAll(syscall.SIGSTOP), cluster.Pause(ctx, ttl+ttl/2), signalAll(syscall.SIGCONT), s.kill(ctx, m))
+	return errors.Join(forAll((*cluster.Member).Pause), cluster.Pause(ctx, ttl+ttl/2), forAll((*cluster.Member).Resume), s.kill(ctx, m))
 }
