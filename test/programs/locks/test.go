@@ -12,13 +12,10 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
-	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // startTimeout limits the start of the cluster. It is long because the machine may be busy.
@@ -27,10 +24,8 @@ const startTimeout = 2 * time.Minute
 // test contains the cluster and the workers.
 type test struct {
 	options
-	members []*cluster.Member
-	client  *client.Client
+	*cluster.Cluster
 	workers []*worker // including those that were killed
-	release []func()  // the reserved addresses
 	cuts    int
 	faults  []time.Time // when each fault started
 }
@@ -38,7 +33,7 @@ type test struct {
 // worker is a worker process.
 type worker struct {
 	*cluster.Process
-	proxies []*proxy // one per member
+	proxy *cluster.Proxy // between the worker and the members
 	// The field killed is the time at which the process was killed, or the zero time. The field
 	// frozen contains the start and the end of each period in which the process was suspended.
 	killed time.Time
@@ -46,35 +41,12 @@ type worker struct {
 }
 
 // start starts three members and all workers.
-func (t *test) start(ctx context.Context) error {
-	var peers, endpoints []string
-	for i := range 3 {
-		var addrs [2]string
-		for j := range addrs {
-			addr, release, err := loopback.Reserve()
-			if err != nil {
-				return err
-			}
-			addrs[j], t.release = addr, append(t.release, release)
-		}
-		name := fmt.Sprint("n", i+1)
-		t.members = append(t.members, &cluster.Member{
-			Name: name, ClientAddr: addrs[0], Program: t.Program, LogFile: filepath.Join(t.Dir, name+".log"),
-			Args: []string{"serve", "--name", name, "--data-dir", filepath.Join(t.Dir, name), "--client-addr", addrs[0], "--peer-addr", addrs[1]},
-		})
-		peers, endpoints = append(peers, name+"="+addrs[1]), append(endpoints, addrs[0])
-	}
-	for _, m := range t.members {
-		m.Args = append(m.Args, "--peers", strings.Join(peers, ","))
-		if err := m.Start(); err != nil {
-			return err
-		}
-	}
-	var err error
-	if t.client, err = client.New(client.Config{Endpoints: endpoints}); err != nil {
+func (t *test) start(ctx context.Context) (err error) {
+	t.Cluster, err = cluster.New(cluster.Config{Program: t.Program, Dir: t.Dir, Size: 3, Timeout: startTimeout})
+	if err != nil {
 		return err
 	}
-	if _, err := cluster.Leader(ctx, t.client, startTimeout, t.members); err != nil {
+	if err := t.Start(ctx); err != nil {
 		return err
 	}
 	for range t.options.workers {
@@ -90,14 +62,14 @@ func (t *test) startWorker() error {
 	if err != nil {
 		return err
 	}
-	w := &worker{}
+	proxy, err := cluster.NewClientProxy(t.Endpoints())
+	if err != nil {
+		return err
+	}
+	w := &worker{proxy: proxy}
 	var endpoints []string
-	for _, m := range t.members {
-		p, err := newProxy(m.ClientAddr)
-		if err != nil {
-			return err
-		}
-		w.proxies, endpoints = append(w.proxies, p), append(endpoints, p.addr())
+	for i := range t.Members {
+		endpoints = append(endpoints, proxy.Addr(i))
 	}
 	cmd := exec.Command(program, workerArgument, "-endpoints", strings.Join(endpoints, ","), "-ttl", t.ttl.String(), "-locks", strconv.Itoa(t.locks))
 	w.Process, err = cluster.Start(cmd, filepath.Join(t.Dir, fmt.Sprintf("worker%d.log", len(t.workers))))
@@ -125,9 +97,9 @@ func (t *test) injectFaults(ctx context.Context) error {
 			err = w.suspend(ctx, length)
 		case 3:
 			t.cuts++
-			w.cut(true)
+			w.proxy.Cut(cluster.TheClient, true, true)
 			err = cluster.Pause(ctx, length)
-			w.cut(false)
+			w.proxy.Heal()
 		case 4:
 			err = t.killLeader(ctx)
 		}
@@ -158,24 +130,18 @@ func (t *test) target(rng *rand.Rand) *worker {
 // suspend stops the process for a time.
 func (w *worker) suspend(ctx context.Context, length time.Duration) error {
 	from := time.Now()
-	if err := w.Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := w.Pause(); err != nil {
 		return err
 	}
 	err := cluster.Pause(ctx, length)
-	err = errors.Join(err, w.Cmd.Process.Signal(syscall.SIGCONT))
+	err = errors.Join(err, w.Resume())
 	w.frozen = append(w.frozen, [2]time.Time{from, time.Now()})
 	return err
 }
 
-func (w *worker) cut(cut bool) {
-	for _, p := range w.proxies {
-		p.set(func() { p.cut = cut })
-	}
-}
-
 // killLeader kills the leader of the cluster and starts it again.
 func (t *test) killLeader(ctx context.Context) error {
-	m, err := cluster.Leader(ctx, t.client, startTimeout, t.members)
+	m, err := t.Leader(ctx)
 	if err != nil {
 		return err
 	}
@@ -189,13 +155,13 @@ func (t *test) killLeader(ctx context.Context) error {
 func (t *test) lateWrites(ctx context.Context) (late []error, writes int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	now, err := t.client.Range(ctx, kv.Range{Key: []byte(fenceKeys)})
+	now, err := t.Client.Range(ctx, kv.Range{Key: []byte(fenceKeys)})
 	if err != nil {
 		return nil, 0, err
 	}
 	highest := map[string]int64{}
 	w := kv.WatchRequest{Key: []byte(fenceKeys), End: kv.Prefix([]byte(fenceKeys)), Start: 1, Progress: time.Second}
-	for b, err := range t.client.Watch(ctx, w) {
+	for b, err := range t.Client.Watch(ctx, w) {
 		if err != nil {
 			return nil, 0, fmt.Errorf("cannot read the history of the writes with fencing tokens: %w", err)
 		}
@@ -225,20 +191,7 @@ func (t *test) stop() {
 			w.Kill()
 			w.killed = time.Now()
 		}
-		for _, p := range w.proxies {
-			p.close()
-		}
-		w.proxies = nil
+		w.proxy.Close()
 	}
-	if t.client != nil {
-		_ = t.client.Close() // its calls have ended
-		t.client = nil
-	}
-	for _, m := range t.members {
-		m.Kill()
-	}
-	for _, release := range t.release {
-		release()
-	}
-	t.members, t.release = nil, nil
+	t.Close()
 }
