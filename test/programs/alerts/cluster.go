@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -20,9 +19,8 @@ import (
 // testCluster is the cluster under test.
 type testCluster struct {
 	options
+	*cluster.Cluster
 	network  *cluster.Network
-	members  []*cluster.Member
-	client   *client.Client
 	disk     *slowDisk // of the last member
 	stopLoad func()
 }
@@ -49,28 +47,21 @@ func (c *testCluster) start(ctx context.Context) (err error) {
 	if err := os.WriteFile(secret, []byte(strings.Repeat("canary", 8)), 0o600); err != nil {
 		return err
 	}
-	var peers, endpoints []string
-	for i, host := range c.network.Hosts {
-		name, addr := fmt.Sprintf("n%d", i+1), cluster.Addr(0, i)
-		m := &cluster.Member{Name: name, ClientAddr: addr + ":2379", Program: c.Program, LogFile: filepath.Join(c.Dir, name+".log"), Namespace: host}
-		c.members = append(c.members, m)
-		peers, endpoints = append(peers, name+"="+addr+":2380"), append(endpoints, m.ClientAddr)
-		dir := filepath.Join(c.Dir, name)
-		if i == memberCount-1 {
-			dir = filepath.Join(c.disk.Dir, name)
-		}
-		m.Args = []string{
-			"serve", "--insecure", "--name", name, "--data-dir", dir, "--secret-file", secret,
-			"--client-addr", m.ClientAddr, "--peer-addr", addr + ":2380", "--memory-limit", memoryLimit,
-		}
+	c.Cluster, err = cluster.New(cluster.Config{
+		Program: c.Program, Dir: c.Dir, Size: memberCount, Network: c.network,
+		Flags: []string{"--insecure", "--secret-file", secret, "--memory-limit", memoryLimit},
+		Customize: func(i int, m *cluster.Member) {
+			if i == memberCount-1 {
+				m.DataDir = filepath.Join(c.disk.Dir, m.Name)
+			}
+		},
+		Client:  client.Config{Timeout: 5 * time.Second},
+		Timeout: timeout,
+	})
+	if err != nil {
+		return err
 	}
-	for _, m := range c.members {
-		m.Args = append(m.Args, "--peers", strings.Join(peers, ","))
-		if err := m.Start(); err != nil {
-			return err
-		}
-	}
-	if c.client, err = client.New(client.Config{Endpoints: endpoints, Timeout: 5 * time.Second}); err != nil {
+	if err := c.Start(ctx); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -83,7 +74,7 @@ func (c *testCluster) start(ctx context.Context) (err error) {
 // setRoutes runs "ip route" with an action, add or del, for routes that discard all packets
 // between one member and the other members.
 func (c *testCluster) setRoutes(isolated int, action string) error {
-	for i := range c.members {
+	for i := range c.Members {
 		if i == isolated {
 			continue
 		}
@@ -115,45 +106,33 @@ func (c *testCluster) runLoad(ctx context.Context) {
 		case slots <- struct{}{}:
 			go func() {
 				defer func() { <-slots }()
-				_, _ = kv.Put(ctx, c.client, "load", []byte("value")) // puts can fail during a fault
+				_, _ = kv.Put(ctx, c.Client, "load", []byte("value")) // puts can fail during a fault
 			}()
 		default:
 		}
 	}
 }
 
-func (c *testCluster) leader(ctx context.Context) (*cluster.Member, error) {
-	return cluster.Leader(ctx, c.client, timeout, c.members)
-}
-
 // makeFollower transfers leadership to another member if m is the leader.
 func (c *testCluster) makeFollower(ctx context.Context, m *cluster.Member) error {
 	return cluster.Retry(ctx, timeout, func(ctx context.Context) error {
-		leader, err := c.leader(ctx)
+		leader, err := c.Leader(ctx)
 		if err != nil || leader != m {
 			return err
 		}
-		return errors.Join(c.client.MoveLeader(ctx, 0), fmt.Errorf("%s is the leader", m.Name))
+		return errors.Join(c.Client.MoveLeader(ctx, 0), fmt.Errorf("%s is the leader", m.Name))
 	})
-}
-
-// others returns all members except m.
-func (c *testCluster) others(m *cluster.Member) []*cluster.Member {
-	return slices.DeleteFunc(slices.Clone(c.members), func(other *cluster.Member) bool { return other == m })
 }
 
 func (c *testCluster) stop() error {
 	if c.stopLoad != nil {
 		c.stopLoad()
-		_ = c.client.Close() // its calls have ended
 	}
 	var errs []error
 	if c.disk != nil {
 		errs = append(errs, c.disk.unfreeze(), c.disk.limitWrites(0, nil))
 	}
-	for _, m := range c.members {
-		m.Kill()
-	}
+	c.Close()
 	if c.disk != nil {
 		errs = append(errs, c.disk.remove())
 	}

@@ -53,11 +53,11 @@ var faults = map[string]func(*testCluster, context.Context) (*fault, error){
 func faultNames() []string { return slices.Sorted(maps.Keys(faults)) }
 
 func (c *testCluster) killLeader(ctx context.Context) (*fault, error) {
-	leader, err := c.leader(ctx)
+	leader, err := c.Leader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	others := c.others(leader)
+	others := c.Others(leader)
 	return &fault{
 		description: "kill -9 of the leader, " + leader.Name,
 		inject:      func(context.Context) error { leader.Kill(); return nil },
@@ -69,11 +69,11 @@ func (c *testCluster) killLeader(ctx context.Context) (*fault, error) {
 }
 
 func (c *testCluster) killMajority(ctx context.Context) (*fault, error) {
-	leader, err := c.leader(ctx)
+	leader, err := c.Leader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	others := c.others(leader)
+	others := c.Others(leader)
 	return &fault{
 		description: fmt.Sprintf("kill -9 of the leader, %s, and of %s", leader.Name, others[0].Name),
 		inject:      func(context.Context) error { leader.Kill(); others[0].Kill(); return nil },
@@ -87,25 +87,15 @@ func (c *testCluster) killMajority(ctx context.Context) (*fault, error) {
 func (c *testCluster) killAll(context.Context) (*fault, error) {
 	return &fault{
 		description: "kill -9 of all members",
-		inject: func(context.Context) error {
-			for _, m := range c.members {
-				m.Kill()
-			}
-			return nil
-		},
-		heal: func(context.Context) (err error) {
-			for _, m := range c.members {
-				err = errors.Join(err, m.Start())
-			}
-			return err
-		},
-		alerts: []alert{{"ConcordDown", nil}},
+		inject:      func(context.Context) error { c.Kill(); return nil },
+		heal:        func(context.Context) error { return c.Launch() },
+		alerts:      []alert{{"ConcordDown", nil}},
 	}, nil
 }
 
 func (c *testCluster) cutNetwork(ctx context.Context) (*fault, error) {
 	const isolated = 1
-	m := c.members[isolated]
+	m := c.Members[isolated]
 	if err := c.makeFollower(ctx, m); err != nil {
 		return nil, err
 	}
@@ -115,18 +105,18 @@ func (c *testCluster) cutNetwork(ctx context.Context) (*fault, error) {
 		heal:        func(context.Context) error { return c.setRoutes(isolated, "del") },
 		alerts:      []alert{{"ConcordMemberWithoutLeader", reportedBy(m)}, {"ConcordMemberDown", about(m)}},
 		readyzOf:    m, readyz: "[-]leader failed: no leader for ",
-		statusOf: c.members[0], status: "2 of 3 voters, survives 0 failures: " + m.Name + " ",
+		statusOf: c.Members[0], status: "2 of 3 voters, survives 0 failures: " + m.Name + " ",
 	}, nil
 }
 
 func (c *testCluster) fillMemory(context.Context) (*fault, error) {
-	m := c.members[0]
+	m := c.Members[0]
 	return &fault{
 		description: "puts of 256 KiB until the memory limit of " + memoryLimit + " is reached",
 		inject: func(ctx context.Context) error {
 			value := make([]byte, 256<<10)
 			for i := range 10_000 {
-				switch _, err := kv.Put(ctx, c.client, fmt.Sprintf("fill/%05d", i), value); {
+				switch _, err := kv.Put(ctx, c.Client, fmt.Sprintf("fill/%05d", i), value); {
 				case errors.Is(err, kv.ErrNoMemory):
 					fmt.Printf("  after %d puts: %v\n", i, err)
 					return nil
@@ -138,7 +128,7 @@ func (c *testCluster) fillMemory(context.Context) (*fault, error) {
 		},
 		heal: func(ctx context.Context) error {
 			return cluster.Retry(ctx, timeout, func(ctx context.Context) error {
-				_, err := kv.DeleteRange(ctx, c.client, kv.Op{Key: []byte("fill/"), End: []byte("fill0")})
+				_, err := kv.DeleteRange(ctx, c.Client, kv.Op{Key: []byte("fill/"), End: []byte("fill0")})
 				return err
 			})
 		},
@@ -152,7 +142,7 @@ func (c *testCluster) fillMemory(context.Context) (*fault, error) {
 const slowWrites = 4
 
 func (c *testCluster) slowDownDisk(ctx context.Context) (*fault, error) {
-	m := c.members[memberCount-1]
+	m := c.Members[memberCount-1]
 	if err := c.makeFollower(ctx, m); err != nil {
 		return nil, err
 	}
@@ -162,12 +152,12 @@ func (c *testCluster) slowDownDisk(ctx context.Context) (*fault, error) {
 		heal:        func(context.Context) error { return c.disk.limitWrites(0, nil) },
 		alerts:      []alert{{"ConcordDiskSlow", reportedBy(m)}},
 		readyzOf:    m, readyz: "[!]disk_latency ok, but: the disk is slow: ",
-		statusOf: c.members[0], status: m.Name + ": the disk is slow: one of ten log writes takes longer than ",
+		statusOf: c.Members[0], status: m.Name + ": the disk is slow: one of ten log writes takes longer than ",
 	}, nil
 }
 
 func (c *testCluster) stallDisk(ctx context.Context) (*fault, error) {
-	m := c.members[memberCount-1]
+	m := c.Members[memberCount-1]
 	if err := c.makeFollower(ctx, m); err != nil {
 		return nil, err
 	}
@@ -177,6 +167,6 @@ func (c *testCluster) stallDisk(ctx context.Context) (*fault, error) {
 		heal:        func(context.Context) error { return c.disk.unfreeze() },
 		alerts:      []alert{{"ConcordDiskStalled", reportedBy(m)}},
 		readyzOf:    m, readyz: "[-]disk_writes failed: a disk write has not finished for more than ",
-		statusOf: c.members[0], status: "the disk of " + m.Name + " does not finish its writes",
+		statusOf: c.Members[0], status: "the disk of " + m.Name + " does not finish its writes",
 	}, nil
 }

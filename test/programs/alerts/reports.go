@@ -38,7 +38,7 @@ func (c *testCluster) startPrometheus() (*cluster.Process, error) {
 	rules = ratePattern.ReplaceAll(forPattern.ReplaceAll(rules, []byte("$1 2s")), []byte("[15s]"))
 	var config strings.Builder
 	config.WriteString("global: {scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s}\nrule_files: [rules.yaml]\nscrape_configs:\n  - job_name: concord\n    static_configs:\n")
-	for _, m := range c.members {
+	for _, m := range c.Members {
 		fmt.Fprintf(&config, "      - {targets: ['%s'], labels: {instance: %s}}\n", m.ClientAddr, m.Name)
 	}
 	dir := filepath.Join(c.Dir, "prometheus")
@@ -116,7 +116,7 @@ func checkScrapes(ctx context.Context) error {
 // waitHealthy waits until all members are ready without warnings, and no alert fires.
 func (c *testCluster) waitHealthy(ctx context.Context) error {
 	return cluster.Retry(ctx, timeout, func(ctx context.Context) error {
-		for _, m := range c.members {
+		for _, m := range c.Members {
 			code, text, err := getPage(ctx, "http://"+m.ClientAddr+"/readyz?verbose")
 			if err != nil {
 				return err
