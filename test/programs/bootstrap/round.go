@@ -29,10 +29,10 @@ type round struct {
 	rng *rand.Rand
 	dir string
 
-	network *cluster.Network
-	members []*cluster.Member
-	cluster string // cluster ID; empty until a member file contains it
-	faults  string // describes the faults for the output
+	*cluster.Cluster
+	network   *cluster.Network
+	clusterID string // empty until a member file contains it
+	faults    string // describes the faults for the output
 }
 
 type durations struct{ formed, recovered, moved time.Duration }
@@ -58,12 +58,17 @@ func (r *round) run(ctx context.Context) (took durations, err error) {
 	if err != nil {
 		return took, err
 	}
-	r.addMembers()
-	defer func() {
-		for _, m := range r.members {
-			m.Kill()
+	r.Cluster, err = cluster.New(cluster.Config{Program: r.Program, Dir: r.dir, Size: r.processes, Network: r.network})
+	if err != nil {
+		return took, err
+	}
+	defer r.Close()
+	for _, m := range r.Members {
+		m.Args = []string{
+			"serve", "--cluster", "demo", "--secret-file", filepath.Join(r.dir, "secret"),
+			"--name", m.Name, "--data-dir", m.DataDir, "--expect", fmt.Sprint(r.expect),
 		}
-	}()
+	}
 	form := r.formWithFaults
 	if r.expect == 1 {
 		form = r.formByJoining
@@ -79,21 +84,6 @@ func (r *round) run(ctx context.Context) (took durations, err error) {
 	}
 	return took, nil
 }
-
-func (r *round) addMembers() {
-	for i, host := range r.network.Hosts {
-		name := fmt.Sprintf("n%d", i+1)
-		r.members = append(r.members, &cluster.Member{
-			Name: name, Program: r.Program, LogFile: r.dataDir(i) + ".log", Namespace: host,
-			Args: []string{
-				"serve", "--cluster", "demo", "--secret-file", filepath.Join(r.dir, "secret"),
-				"--name", name, "--data-dir", r.dataDir(i), "--expect", fmt.Sprint(r.expect),
-			},
-		})
-	}
-}
-
-func (r *round) dataDir(i int) string { return filepath.Join(r.dir, fmt.Sprintf("n%d", i+1)) }
 
 func (r *round) command(ctx context.Context, i int, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -121,7 +111,7 @@ var errTwoClusters = errors.New("two clusters were formed")
 // directory. It returns errTwoClusters if the members have stored different cluster IDs.
 func (r *round) countMembers() (members int, err error) {
 	for i := range r.processes {
-		data, err := os.ReadFile(filepath.Join(r.dataDir(i), "member.json"))
+		data, err := os.ReadFile(filepath.Join(r.Members[i].DataDir, "member.json"))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -132,10 +122,10 @@ func (r *round) countMembers() (members int, err error) {
 		switch {
 		case file.Cluster == "" || file.Cluster == "0":
 			continue
-		case r.cluster == "":
-			r.cluster = file.Cluster
-		case r.cluster != file.Cluster:
-			return 0, fmt.Errorf("%w: n%d belongs to cluster %s, another member to cluster %s", errTwoClusters, i+1, file.Cluster, r.cluster)
+		case r.clusterID == "":
+			r.clusterID = file.Cluster
+		case r.clusterID != file.Cluster:
+			return 0, fmt.Errorf("%w: n%d belongs to cluster %s, another member to cluster %s", errTwoClusters, i+1, file.Cluster, r.clusterID)
 		}
 		members++
 	}
@@ -152,7 +142,7 @@ func (r *round) formWithFaults(ctx context.Context) (time.Duration, error) {
 	begin, cuts, kills := time.Now(), 0, 0
 	duration := time.Duration(2000+r.rng.IntN(4000)) * time.Millisecond
 	for time.Since(begin) < duration {
-		for i, m := range r.members {
+		for i, m := range r.Members {
 			if m.Process == nil && time.Since(begin) >= startAt[i] {
 				if err := m.Start(); err != nil {
 					return 0, err
@@ -165,8 +155,8 @@ func (r *round) formWithFaults(ctx context.Context) (time.Duration, error) {
 				return 0, err
 			}
 			cuts++
-		case r.members[i].Process != nil:
-			r.members[i].Kill()
+		case r.Members[i].Process != nil:
+			r.Members[i].Kill()
 			startAt[i] = time.Since(begin) + time.Duration(r.rng.IntN(1000))*time.Millisecond
 			kills++
 		}
@@ -178,7 +168,7 @@ func (r *round) formWithFaults(ctx context.Context) (time.Duration, error) {
 		}
 	}
 	r.faults = fmt.Sprintf("after %d network changes and %d kills in %v", cuts, kills, duration)
-	for i, m := range r.members {
+	for i, m := range r.Members {
 		if err := r.network.Attach(i, 0); err != nil {
 			return 0, err
 		}
@@ -202,7 +192,7 @@ func (r *round) formByJoining(ctx context.Context) (time.Duration, error) {
 	begin := time.Now()
 	r.faults = "start times:"
 	for n, i := range order {
-		if err := r.members[i].Start(); err != nil {
+		if err := r.Members[i].Start(); err != nil {
 			return 0, err
 		}
 		if n == 0 {
@@ -278,15 +268,15 @@ func (r *round) loseDisk(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	r.members[lost].Kill()
-	if err := os.RemoveAll(r.dataDir(lost)); err != nil {
+	r.Members[lost].Kill()
+	if err := os.RemoveAll(r.Members[lost].DataDir); err != nil {
 		return 0, err
 	}
 	if err := cluster.Pause(ctx, time.Duration(r.rng.IntN(2000))*time.Millisecond); err != nil {
 		return 0, err
 	}
 	begin := time.Now()
-	if err := r.members[lost].Start(); err != nil {
+	if err := r.Members[lost].Start(); err != nil {
 		return 0, err
 	}
 	err = r.retry(ctx, func() error {
@@ -308,7 +298,7 @@ func (r *round) loseDisk(ctx context.Context) (time.Duration, error) {
 
 // memberID returns the ID of member i in hexadecimal, as client commands print it.
 func (r *round) memberID(i int) (string, error) {
-	data, err := os.ReadFile(filepath.Join(r.dataDir(i), "member.json"))
+	data, err := os.ReadFile(filepath.Join(r.Members[i].DataDir, "member.json"))
 	var file struct {
 		ID uint64 `json:"id,string"`
 	}
@@ -331,7 +321,7 @@ func (r *round) allVoters() string {
 // changeAddresses restarts all members with new addresses. It returns the time until a write
 // succeeds.
 func (r *round) changeAddresses(ctx context.Context) (time.Duration, error) {
-	for _, m := range r.members {
+	for _, m := range r.Members {
 		if r.rng.IntN(2) == 1 {
 			m.Kill()
 		} else if err := m.Terminate(); err != nil {
@@ -342,10 +332,8 @@ func (r *round) changeAddresses(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	begin := time.Now()
-	for _, m := range r.members {
-		if err := m.Start(); err != nil {
-			return 0, err
-		}
+	if err := r.Launch(); err != nil {
+		return 0, err
 	}
 	if err := r.put(ctx, 0, "moved"); err != nil {
 		return 0, err
