@@ -30,7 +30,7 @@ const (
 )
 
 type member struct {
-	cluster.Member
+	*cluster.Member
 	host     int // index in the network
 	zone, ip string
 	dir      string
@@ -42,10 +42,11 @@ type member struct {
 
 type testCluster struct {
 	cluster.Workspace
-	network network
-	members []*member
-	root    client.Config // credentials of the first member
-	writes  cluster.Writes
+	network   network
+	processes *cluster.Cluster
+	members   []*member
+	root      client.Config // credentials of the first member
+	writes    cluster.Writes
 
 	// These fields count the cluster status responses that the test has verified. claimsAtRisk counts only the responses from times
 	// when the cluster could not survive another failure.
@@ -53,7 +54,7 @@ type testCluster struct {
 }
 
 // start creates the network and the cluster. The caller must call close, also after an error.
-func (c *testCluster) start(ctx context.Context) error {
+func (c *testCluster) start(ctx context.Context) (err error) {
 	if err := errors.Join(
 		os.Setenv("CONCORD_ELECTION_TIMEOUT", electionTimeout.String()),
 		os.Setenv("CONCORD_HEARTBEAT_INTERVAL", (electionTimeout/10).String()),
@@ -61,10 +62,19 @@ func (c *testCluster) start(ctx context.Context) error {
 	); err != nil {
 		return err
 	}
+	c.processes, err = cluster.New(cluster.Config{
+		Program: c.Program, Dir: c.Dir, Size: len(memberNames), Network: c.network.Network,
+		Customize: func(i int, m *cluster.Member) {
+			m.Name = memberNames[i]
+			m.LogFile = filepath.Join(c.Dir, m.Name+".log")
+		},
+	})
+	if err != nil {
+		return err
+	}
 	var token string
 	for i, name := range memberNames {
-		m := &member{host: i, zone: strings.TrimRight(name, "12"), ip: cluster.Addr(0, i), dir: filepath.Join(c.Dir, name)}
-		m.Member = cluster.Member{Name: name, Program: c.Program, LogFile: m.dir + ".log", Namespace: c.network.Hosts[i]}
+		m := &member{Member: c.processes.Members[i], host: i, zone: strings.TrimRight(name, "12"), ip: cluster.Addr(0, i), dir: filepath.Join(c.Dir, name)}
 		c.members = append(c.members, m)
 		disk, err := cluster.NewDisk("ext4", m.dir+".img", m.dir, diskBytes)
 		if err != nil {
@@ -137,7 +147,9 @@ func (c *testCluster) close() error {
 	var errs []error
 	for _, m := range c.members {
 		errs = append(errs, thaw(c, m)) // a process that waits for a frozen disk cannot end
-		m.Kill()
+	}
+	c.processes.Close()
+	for _, m := range c.members {
 		if m.disk != nil {
 			errs = append(errs, m.disk.Remove())
 		}
@@ -151,13 +163,8 @@ func (c *testCluster) close() error {
 // checkProcesses returns an error if a member's process has exited although the test did not kill it.
 func (c *testCluster) checkProcesses() error {
 	for _, m := range c.members {
-		if m.Process == nil {
-			continue
-		}
-		select {
-		case <-m.Ended:
+		if m.Process != nil && m.HasEnded() {
 			return fmt.Errorf("the process of %s has ended by itself: %v", m.Name, m.Cmd.ProcessState)
-		default:
 		}
 	}
 	return nil

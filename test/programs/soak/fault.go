@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/concord-kv/concord/client"
@@ -133,12 +132,12 @@ func start(_ *testCluster, m *member) error { return m.Start() }
 
 func pause(_ *testCluster, m *member) error {
 	m.paused = true
-	return m.Cmd.Process.Signal(syscall.SIGSTOP)
+	return m.Pause()
 }
 
 func resume(_ *testCluster, m *member) error {
 	m.paused = false
-	return m.Cmd.Process.Signal(syscall.SIGCONT)
+	return m.Resume()
 }
 
 func move(c *testCluster, m *member) error {
