@@ -32,7 +32,6 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // timeout limits each wait. It is much longer than necessary on an idle machine.
@@ -67,26 +66,22 @@ func run(ctx context.Context, w *cluster.Workspace, changes int) (err error) {
 		return err
 	}
 	defer page.Close()
-	members, release, err := startMembers(w, page.origin())
-	defer release()
-	if err != nil {
-		return err
-	}
-	var endpoints []string
-	for _, m := range members {
-		defer func() { m.Process.Kill() }()
-		endpoints = append(endpoints, m.ClientAddr)
-	}
-	c, err := client.New(client.Config{Endpoints: endpoints, Timeout: timeout})
+	c, err := cluster.New(cluster.Config{Program: w.Program, Dir: w.Dir, Size: 3, Client: client.Config{Timeout: timeout}, Timeout: timeout})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	leader, err := cluster.Leader(ctx, c, timeout, members)
+	for _, m := range c.Members {
+		m.Args = m.ServeArgs("--allowed-origins", page.origin(), "--peers", c.Peers())
+	}
+	if err := c.Start(ctx); err != nil {
+		return err
+	}
+	leader, err := c.Leader(ctx)
 	if err != nil {
 		return err
 	}
-	page.show(endpoints, slices.Index(members, leader))
+	page.show(c.Endpoints(), slices.Index(c.Members, leader))
 	browser, err := startBrowser(chromium, filepath.Join(w.Dir, "profile"), page.origin())
 	if err != nil {
 		return err
@@ -95,7 +90,7 @@ func run(ctx context.Context, w *cluster.Workspace, changes int) (err error) {
 	if err := page.wait(ctx, 0); err != nil {
 		return fmt.Errorf("%w\n%s", err, browser.Output())
 	}
-	if err := write(ctx, c, leader, changes); err != nil {
+	if err := write(ctx, c.Client, leader, changes); err != nil {
 		return err
 	}
 	if err := page.wait(ctx, changes); err != nil {
@@ -130,44 +125,6 @@ func write(ctx context.Context, c *client.Client, leader *cluster.Member, change
 }
 
 func keyName(i int) string { return fmt.Sprintf("k/%05d", i) }
-
-// startMembers starts three members. They accept requests from web pages with the given origin.
-func startMembers(w *cluster.Workspace, origin string) (members []*cluster.Member, release func(), err error) {
-	var releases []func()
-	release = func() {
-		for _, f := range releases {
-			f()
-		}
-	}
-	var peers []string
-	for i := range 3 {
-		var addrs [2]string
-		for k := range addrs {
-			addr, free, err := loopback.Reserve()
-			if err != nil {
-				return nil, release, err
-			}
-			releases = append(releases, free)
-			addrs[k] = addr
-		}
-		name := fmt.Sprintf("n%d", i+1)
-		peers = append(peers, name+"="+addrs[1])
-		members = append(members, &cluster.Member{
-			Name: name, ClientAddr: addrs[0], Program: w.Program, LogFile: filepath.Join(w.Dir, name+".log"),
-			Args: []string{"serve", "--name", name, "--data-dir", filepath.Join(w.Dir, name), "--client-addr", addrs[0], "--allowed-origins", origin},
-		})
-	}
-	for i, m := range members {
-		m.Args = append(m.Args, "--peers", strings.Join(peers, ","))
-		if err := m.Start(); err != nil {
-			for _, started := range members[:i] {
-				started.Kill()
-			}
-			return nil, release, err
-		}
-	}
-	return members, release, nil
-}
 
 // findChromium returns the path of Chromium. If necessary and possible, it installs Debian's package.
 func findChromium(ctx context.Context) (string, error) {
