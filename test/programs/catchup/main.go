@@ -10,8 +10,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -55,28 +53,22 @@ func measure() (err error) {
 	if _, err := cluster.Run(*program, "secret", dir+"/secret"); err != nil {
 		return err
 	}
-	var members []*cluster.Member
-	for i, host := range network.Hosts {
-		name, ip := fmt.Sprint("n", i), cluster.Addr(0, i)
-		m := &cluster.Member{Name: name, ClientAddr: "http://" + ip + ":2379", Program: *program, Namespace: host, Args: []string{
-			"serve", "--cluster=catchup", "--bootstrap-expect=3", "--name", name, "--secret-file", dir + "/secret", "--dns-addr=off",
-			"--data-dir", filepath.Join(dir, name), "--client-addr", ip + ":2379", "--peer-addr", ip + ":2380", "--insecure",
-			"--no-multicast", "--join", cluster.Addr(0, 0) + ":2380",
-		}}
-		if err := m.Start(); err != nil {
-			return err
-		}
-		defer func() { m.Kill() }()
-		members = append(members, m)
-	}
-	c, err := client.New(client.Config{Endpoints: []string{members[0].ClientAddr, members[1].ClientAddr}, Timeout: time.Minute})
+	c, err := cluster.New(cluster.Config{Program: *program, Dir: dir, Size: 3, Network: network})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if err := catchUp(ctx, c, members); err != nil {
-		for _, m := range slices.DeleteFunc(members, func(m *cluster.Member) bool { return m.Process == nil }) {
-			log.Printf("output of %s:\n%s", m.Name, m.Output())
+	for _, m := range c.Members {
+		m.Args = m.ServeArgs("--cluster=catchup", "--bootstrap-expect=3", "--secret-file", dir+"/secret", "--dns-addr=off",
+			"--peer-addr", m.PeerAddr, "--insecure", "--no-multicast", "--join", c.Members[0].PeerAddr)
+	}
+	if err := errors.Join(c.Launch(), c.Connect(client.Config{Endpoints: c.Endpoints()[:2], Timeout: time.Minute})); err != nil {
+		return err
+	}
+	if err := catchUp(ctx, c.Client, c.Members); err != nil {
+		for _, m := range c.Members {
+			output, _ := os.ReadFile(m.LogFile) // only for analysis
+			log.Printf("output of %s:\n%s", m.Name, output)
 		}
 		return err
 	}
