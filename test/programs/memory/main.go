@@ -9,10 +9,8 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -20,16 +18,13 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 const limit = 1 << 30
 
 type member struct {
 	*client.Client
-	process *cluster.Process
-	group   string
-	args    []string
+	*cluster.Member
 }
 
 type run struct {
@@ -70,14 +65,8 @@ func newGroup() string {
 	return dir
 }
 
-func address() string {
-	addr, _, err := loopback.Reserve()
-	return must(addr, err)
-}
-
 func (r *run) start(m *member) {
-	args := append([]string{"-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, m.group}, m.args...)
-	m.process = must(cluster.Start(exec.Command("sh", args...), ""))
+	check(m.Start())
 	r.catchUp(m)
 }
 
@@ -91,12 +80,11 @@ func (r *run) catchUp(m *member) {
 
 // peak returns the highest resident memory of the member in MiB. It panics if the process has ended.
 func (m *member) peak() int {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.process.Cmd.Process.Pid))
-	found := regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)
-	if found == nil {
-		panic("a member has ended: " + m.process.Output())
+	bytes, err := m.Memory("VmHWM")
+	if err != nil {
+		panic("a member has ended: " + m.Output())
 	}
-	return must(strconv.Atoi(string(found[1]))) >> 10
+	return int(bytes >> 20)
 }
 
 func (r *run) report(step string) {
@@ -104,39 +92,40 @@ func (r *run) report(step string) {
 }
 
 func (r *run) all(binary string) {
-	dir, peers := must(os.MkdirTemp("", "concord-memory-")), []string{address(), address()}
+	dir := must(os.MkdirTemp("", "concord-memory-"))
 	defer os.RemoveAll(dir)
 	must(cluster.Run(binary, "secret", dir+"/secret"))
+	c := must(cluster.New(cluster.Config{Program: "sh", Dir: dir, Size: 2}))
+	defer c.Close()
 	for i, m := range []*member{&r.leader, &r.learner} {
-		addr, name := address(), fmt.Sprint("n", i)
-		m.Client, m.group = must(client.New(client.Config{Endpoints: []string{addr}, Timeout: time.Minute})), newGroup()
-		defer os.Remove(m.group)
-		m.args = []string{
-			binary, "serve", "--cluster=memory", "--name", name, "--secret-file", dir + "/secret", "--data-dir", dir + "/" + name,
-			"--client-addr", addr, "--peer-addr", peers[i], "--join", peers[0], "--gossip-addr=127.0.0.1:0", "--dns-addr=off", "--no-multicast",
-			[]string{"--bootstrap-expect=1", "--never-vote"}[i],
-		}
-		defer func() { m.process.Kill() }()
+		m.Member = c.Members[i]
+		m.Client = must(client.New(client.Config{Endpoints: []string{m.ClientAddr}, Timeout: time.Minute}))
+		group := newGroup()
+		defer os.Remove(group)
+		defer m.Kill() // only an empty cgroup can be removed
+		serve := m.ServeArgs("--cluster=memory", "--secret-file", dir+"/secret", "--peer-addr", m.PeerAddr, "--join", r.leader.PeerAddr,
+			"--gossip-addr=127.0.0.1:0", "--dns-addr=off", "--no-multicast", []string{"--bootstrap-expect=1", "--never-vote"}[i])
+		m.Args = append([]string{"-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, group, binary}, serve...)
 		r.start(m)
 	}
 	r.fill()
 	r.report(fmt.Sprintf("full with %d keys", r.keys))
 	r.list()
 	r.report("large lists")
-	must(cluster.Run(binary, "backup", "create", dir+"/backup", "--endpoints", r.leader.args[10], "--timeout=5m"))
+	must(cluster.Run(binary, "backup", "create", dir+"/backup", "--endpoints", r.leader.ClientAddr, "--timeout=5m"))
 	r.report("backup")
 	r.catchUp(&r.learner)
-	r.learner.process.Kill()
+	r.learner.Kill()
 	r.replace()
-	r.leader.process.Kill()
+	r.leader.Kill()
 	r.start(&r.leader)
 	r.start(&r.learner)
-	if !strings.Contains(r.learner.process.Output(), "receiving a snapshot") {
+	if !strings.Contains(r.learner.Output(), "receiving a snapshot") {
 		panic("the learner needed no snapshot")
 	}
 	r.report("restart and snapshot")
 	must(r.leader.Txn(r.ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: key(0), End: key(r.keys)}}}))
-	r.leader.process.Kill()
+	r.leader.Kill()
 	r.start(&r.leader)
 	r.report("restart after the deletion of all keys")
 }
