@@ -79,9 +79,7 @@ func testDisaster(t *testing.T, beginOutage, endOutage func()) {
 	c.awaitUpload()
 	c.await("the moment before the next upload", func(b *client.ClusterBackups) bool { return b.UploadAgeMillis > 9000 })
 	disaster := time.Now()
-	for _, m := range c.all {
-		m.Kill()
-	}
+	c.cluster.Kill()
 	acknowledged := stop()
 	must(t, os.RemoveAll(c.dir))
 

@@ -20,7 +20,6 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/test/harness/cluster"
 	"github.com/concord-kv/concord/test/harness/fakes3"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 var program = flag.String("binary", "", "concord program to test (default: build it from the source)")
@@ -84,53 +83,36 @@ func run(t *testing.T, args ...string) *os.ProcessState {
 
 type members struct {
 	*client.Client
-	t          *testing.T
-	dir, peers string
-	all        []*cluster.Member
+	t       *testing.T
+	dir     string
+	cluster *cluster.Cluster
 }
 
 // newMembers prepares a cluster whose data directories are in dir.
 func newMembers(t *testing.T, dir string, count int, flags ...string) *members {
-	c := &members{t: t, dir: dir}
-	var peers, endpoints []string
-	for i := range count {
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, loopback.For(t)))
-	}
-	c.peers = strings.Join(peers, ",")
-	for i := range count {
-		m := &cluster.Member{Name: fmt.Sprint("n", i+1), ClientAddr: loopback.For(t), Program: *program, LogFile: filepath.Join(t.TempDir(), "log")}
-		m.Args = append([]string{
-			"serve", "--name", m.Name, "--data-dir", filepath.Join(dir, m.Name), "--client-addr", m.ClientAddr, "--peers", c.peers,
-		}, flags...)
-		c.all, endpoints = append(c.all, m), append(endpoints, m.ClientAddr)
+	c := cluster.NewFor(t, cluster.Config{Program: *program, Size: count, Client: client.Config{Timeout: time.Minute}, Timeout: time.Minute})
+	for _, m := range c.Members {
+		m.DataDir = filepath.Join(dir, m.Name) // the logs are elsewhere, because tests fill or delete dir
+		m.Args = append(m.ServeArgs("--peers", c.Peers()), flags...)
 		t.Cleanup(func() {
 			m.Kill()
 			log, _ := os.ReadFile(m.LogFile)
 			if strings.Contains(string(log), fakes3.SecretKey) || strings.Contains(string(log), fakes3.AccessKey) {
 				t.Errorf("the log of %s contains credentials", m.Name)
 			}
-			if t.Failed() {
-				t.Logf("log of %s:\n%s", m.Name, log[max(0, len(log)-4000):])
-			}
 		})
 	}
-	var err error
-	c.Client, err = client.New(client.Config{Endpoints: endpoints, Timeout: time.Minute})
-	must(t, err)
-	t.Cleanup(func() { c.Close() })
-	return c
+	return &members{t: t, dir: dir, cluster: c}
 }
 
 func (c *members) start() *members {
-	for _, m := range c.all {
-		must(c.t, m.Start())
-	}
-	c.leader()
+	must(c.t, c.cluster.Start(c.t.Context()))
+	c.Client = c.cluster.Client
 	return c
 }
 
 func (c *members) leader() *cluster.Member {
-	leader, err := cluster.Leader(c.t.Context(), c.Client, time.Minute, c.all)
+	leader, err := c.cluster.Leader(c.t.Context())
 	must(c.t, err)
 	return leader
 }
@@ -138,7 +120,7 @@ func (c *members) leader() *cluster.Member {
 // restore restores a destination into a new cluster, and starts it.
 func restore(t *testing.T, count int, args ...string) *members {
 	c := newMembers(t, t.TempDir(), count)
-	run(t, append([]string{"backup", "restore", "--data-dir", filepath.Join(c.dir, "n1"), "--peers", c.peers}, args...)...)
+	run(t, append([]string{"backup", "restore", "--data-dir", filepath.Join(c.dir, "n1"), "--peers", c.cluster.Peers()}, args...)...)
 	return c.start()
 }
 

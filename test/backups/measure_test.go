@@ -89,7 +89,7 @@ func measurePuts(c *members) (perSecond, cpuMicros float64) {
 	}
 	group.Wait()
 	var cpu time.Duration
-	for _, m := range c.all {
+	for _, m := range c.cluster.Members {
 		p := m.Process
 		m.Kill()
 		cpu += cpuTime(p.Cmd.ProcessState)
@@ -114,7 +114,7 @@ func TestMeasureMemory(t *testing.T) {
 	useS3(t, server.URL)
 	c := newMembers(t, t.TempDir(), 1, "--backup-to", bucketURL, encrypt(t)).start()
 	c.load(*memoryKeys)
-	member := c.all[0]
+	member := c.cluster.Members[0]
 	must(t, member.Terminate())
 	c.start()
 	time.Sleep(20 * time.Second)
@@ -149,7 +149,7 @@ func TestMeasureRestore(t *testing.T) {
 	at := time.Now()
 	_, err := c.Delete(t.Context(), "key/000000000")
 	must(t, err)
-	must(t, c.all[0].Terminate())
+	must(t, c.cluster.Members[0].Terminate())
 	server.Inject(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		time.Sleep(20 * time.Millisecond)
 		server.ServeHTTP(w, r)

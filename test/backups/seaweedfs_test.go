@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -64,11 +63,10 @@ func TestSeaweedFS(t *testing.T) {
 			}
 			return nil
 		})
-		must(t, c.all[0].Terminate())
+		must(t, c.cluster.Members[0].Terminate())
 		run(t, "backup", "verify", bucketURL+"2")
 	})
 	t.Run("disaster", func(t *testing.T) {
-		send := func(s syscall.Signal) func() { return func() { must(t, server.Cmd.Process.Signal(s)) } }
-		testDisaster(t, send(syscall.SIGSTOP), send(syscall.SIGCONT))
+		testDisaster(t, func() { must(t, server.Pause()) }, func() { must(t, server.Resume()) })
 	})
 }
