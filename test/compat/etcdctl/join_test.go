@@ -17,16 +17,20 @@ import (
 // members have different addresses, of which the first member knew only its own.
 func TestJoinedClusterHealth(t *testing.T) {
 	p := &prod{T: t, dir: t.TempDir(), concord: cluster.ConcordFor(t), etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage)}
-	address := func(host int) string {
-		return strings.Replace(loopback.For(t), "127.0.0.1", fmt.Sprint("127.0.0.", host), 1)
+	c := p.newCluster(4)
+	first, last := c.Members[0], c.Members[3]
+	onHost := func(host int, addr string) string {
+		return strings.Replace(addr, "127.0.0.1", fmt.Sprint("127.0.0.", host), 1)
 	}
-	start := func(variable string, args ...string) *cluster.Process {
-		cmd := exec.Command(p.concord, args...)
-		cmd.Dir = p.dir
-		cmd.Env = append(os.Environ(), "CONCORD_NO_MULTICAST=true", "CONCORD_DNS_ADDR=off", "CONCORD_GOSSIP_ADDR=127.0.0.1:0", variable)
-		return cluster.StartFor(t, cmd)
+	start := func(m *cluster.Member, variable string, args ...string) {
+		m.Args = args
+		m.BeforeStart = func(cmd *exec.Cmd) {
+			cmd.Dir = p.dir
+			cmd.Env = append(os.Environ(), "CONCORD_NO_MULTICAST=true", "CONCORD_DNS_ADDR=off", "CONCORD_GOSSIP_ADDR=127.0.0.1:0", variable)
+		}
+		p.start(m)
 	}
-	await := func(member *cluster.Process, pattern string) {
+	await := func(member *cluster.Member, pattern string) {
 		if _, err := member.WaitFor(regexp.MustCompile(pattern)); err != nil {
 			t.Fatal(err)
 		}
@@ -40,19 +44,18 @@ func TestJoinedClusterHealth(t *testing.T) {
 			return nil
 		})
 	}
-	await(start("", "init", "--start", "n1", "--name", "n1", "--client-addr", address(1), "--peer-addr", address(1)), "(Started) n1")
+	start(first, "", "init", "--start", "n1", "--name", "n1", "--client-addr", first.ClientAddr, "--peer-addr", first.PeerAddr)
+	await(first, "(Started) n1")
 	token := secretToken.FindString(p.must(p.concord, "cluster", "invite", "--machines", "3", "--profile", "./n1"))
-	var last *cluster.Process
-	for i := 2; i <= 4; i++ {
-		name := fmt.Sprint("n", i)
-		last = start("", "join", token, "--dir", name, "--name", name, "--client-addr", address(i), "--peer-addr", address(1))
-		await(last, "(joined) concord")
+	for i, m := range c.Others(first) {
+		start(m, "", "join", token, "--dir", m.Name, "--name", m.Name, "--client-addr", onHost(i+2, m.ClientAddr), "--peer-addr", m.PeerAddr)
+		await(m, "(joined) concord")
 	}
 	healthy("127.0.0.4")
 
 	if err := last.Terminate(); err != nil {
 		t.Fatal(err)
 	}
-	start("CONCORD_CLIENT_ADDR="+address(5), "join", token, "--dir", "n4")
+	start(last, "CONCORD_CLIENT_ADDR="+onHost(5, loopback.For(t)), "join", token, "--dir", "n4")
 	healthy("127.0.0.5")
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // prod is a cluster of three members of "concord serve --env prod" with the files that
@@ -31,23 +30,12 @@ func startProd(t *testing.T) *prod {
 		concord: cluster.ConcordFor(t), etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage),
 	}
 	p.must(p.concord, "init", "prod", "--host", "127.0.0.1", "--cluster", "prod")
-	var peers []string
-	for i := range 3 {
-		p.members = append(p.members, loopback.For(p))
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, loopback.For(p)))
+	c := p.newCluster(3, "--env", "prod",
+		"--secret-file", "prod/secret", "--root-token-file", "prod/root.token", "--tls-cert", "prod/server.pem", "--tls-key", "prod/server.key")
+	for _, m := range c.Members[1:] {
+		m.Args = append(m.Args, "--tls-client-ca", "prod/ca.pem")
 	}
-	for i, addr := range p.members {
-		args := []string{
-			"serve", "--env", "prod", "--name", fmt.Sprint("n", i+1), "--data-dir", fmt.Sprint("d", i+1), "--client-addr", addr, "--peers", strings.Join(peers, ","),
-			"--secret-file", "prod/secret", "--root-token-file", "prod/root.token", "--tls-cert", "prod/server.pem", "--tls-key", "prod/server.key",
-		}
-		if i > 0 {
-			args = append(args, "--tls-client-ca", "prod/ca.pem")
-		}
-		cmd := exec.Command(p.concord, args...)
-		cmd.Dir = p.dir
-		cluster.StartFor(t, cmd)
-	}
+	p.start(c.Members...)
 	cluster.Until(t, "the cluster serves", func(context.Context) error {
 		if out, err := p.root("put", "ready", "yes"); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
@@ -55,6 +43,30 @@ func startProd(t *testing.T) *prod {
 		return nil
 	})
 	return p
+}
+
+// newCluster lays out members that run in p.dir, but does not start them.
+func (p *prod) newCluster(size int, flags ...string) *cluster.Cluster {
+	c := cluster.NewFor(p, cluster.Config{Program: p.concord, Dir: p.dir, Size: size, Flags: flags})
+	p.Cleanup(func() {
+		if err := c.Terminate(); err != nil {
+			p.Error(err)
+		}
+	})
+	for _, m := range c.Members {
+		m.BeforeStart = func(cmd *exec.Cmd) { cmd.Dir = p.dir }
+	}
+	p.members = c.Endpoints()
+	return c
+}
+
+func (p *prod) start(members ...*cluster.Member) {
+	p.Helper()
+	for _, m := range members {
+		if err := m.Start(); err != nil {
+			p.Fatal(err)
+		}
+	}
 }
 
 func (p *prod) run(program string, args ...string) (string, error) {

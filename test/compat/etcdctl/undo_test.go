@@ -4,31 +4,19 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // TestUndo repairs a prefix that etcdctl has deleted and a wrong apply, each with one command. Before that, the
 // old revisions are compacted, all members are restarted, and the member that serves the undo is replaced.
 func TestUndo(t *testing.T) {
 	p := &prod{T: t, dir: t.TempDir(), concord: cluster.ConcordFor(t), etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage)}
-	var peers []string
-	for i := range 3 {
-		p.members, peers = append(p.members, loopback.For(t)), append(peers, fmt.Sprintf("n%d=%s", i, loopback.For(t)))
-	}
-	var processes [3]*cluster.Process
-	start := func(i int) {
-		cmd := exec.Command(p.concord, "serve", "--name", fmt.Sprint("n", i), "--data-dir", fmt.Sprint("d", i),
-			"--client-addr", p.members[i], "--peers", strings.Join(peers, ","), "--dns-addr", "off")
-		cmd.Dir = p.dir
-		processes[i] = cluster.StartFor(t, cmd)
-	}
+	c := p.newCluster(3, "--dns-addr", "off")
 	concord := func(member int, args ...string) string {
 		t.Helper()
 		return p.must(p.concord, append(args, "--endpoints", p.members[member], "--timeout", "1m")...)
@@ -49,9 +37,7 @@ func TestUndo(t *testing.T) {
 		concord(0, "apply", "-f", "app.yaml", "--prefix", prefix, "--prune")
 	}
 	dump := func(member int) string { return concord(member, "dump", "-o", "yaml") }
-	for i := range 3 {
-		start(i)
-	}
+	p.start(c.Members...)
 	await(0, "3 of 3 voters", "cluster", "status")
 
 	apply("app/", "port: 80\nhost: db\n")
@@ -62,16 +48,13 @@ func TestUndo(t *testing.T) {
 	apply("app/", "port: 8000\ndebug: true\n")
 	p.must(p.etcdctl, "--endpoints", p.members[0], "compact", "5") // by another author, or it would be the last change
 
-	for i := range 3 {
-		processes[i].Kill()
-	}
-	if err := os.RemoveAll(filepath.Join(p.dir, "d2")); err != nil {
+	c.Kill()
+	if err := os.RemoveAll(c.Members[2].DataDir); err != nil {
 		t.Fatal(err)
 	}
-	start(0)
-	start(1)
+	p.start(c.Members[:2]...)
 	await(0, "port", "ls")
-	start(2)
+	p.start(c.Members[2])
 	await(2, "3 of 3 voters", "cluster", "status")
 	await(2, "(anonymous)  grpc from 127.0.0.1\n  - db/pool: 10", "history", "--prefix", "db/")
 

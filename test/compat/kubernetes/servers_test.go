@@ -2,12 +2,8 @@ package kubernetes
 
 import (
 	"context"
-	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +11,6 @@ import (
 	"k8s.io/apiserver/pkg/storage/etcd3/testserver"
 
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // patience is the time limit of one step on a busy machine.
@@ -43,37 +38,30 @@ func etcd(t *testing.T, progressNotify bool) []string {
 func concord(program string, members int) servers {
 	return func(t *testing.T, progressNotify bool) []string {
 		t.Helper()
-		var clients, peers, initial []string
-		for i := range members {
-			clients, peers = append(clients, reserve(t)), append(peers, reserve(t))
-			initial = append(initial, fmt.Sprintf("m%d=%s", i, peers[i]))
-		}
-		dir, processes := dataDir(t), make([]*cluster.Process, members)
-		for i := range members {
-			args := []string{
-				"etcd", "--name", fmt.Sprintf("m%d", i), "--data-dir", filepath.Join(dir, fmt.Sprint(i)),
-				"--listen-client-urls", clients[i], "--advertise-client-urls", clients[i],
-				"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
-				"--initial-cluster", strings.Join(initial, ","),
+		c := cluster.NewFor(t, cluster.Config{Program: program, Dir: dataDir(t), Size: members})
+		t.Cleanup(func() {
+			if err := c.Terminate(); err != nil {
+				t.Error(err)
 			}
+		})
+		var clients []string
+		for _, m := range c.Members {
+			clients = append(clients, "http://"+m.ClientAddr)
+			m.Args = append([]string{"etcd"}, c.EtcdArgs(m, "http", "http")...)
 			if progressNotify {
-				args = append(args, "--watch-progress-notify-interval", progress.String())
+				m.Args = append(m.Args, "--watch-progress-notify-interval", progress.String())
 			}
-			processes[i] = cluster.StartFor(t, exec.Command(program, args...))
 		}
-		for i, p := range processes {
-			if _, err := p.WaitFor(regexp.MustCompile("ready to serve client requests")); err != nil {
-				t.Fatalf("member %d: %v", i, err)
+		if err := c.Launch(); err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range c.Members {
+			if _, err := m.WaitFor(regexp.MustCompile("ready to serve client requests")); err != nil {
+				t.Fatalf("%s: %v", m.Name, err)
 			}
 		}
 		return clients
 	}
-}
-
-// reserve returns the URL of a free address.
-func reserve(t *testing.T) string {
-	t.Helper()
-	return "http://" + loopback.For(t)
 }
 
 // memory is the usual file system in memory on Linux.

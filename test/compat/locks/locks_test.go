@@ -199,13 +199,9 @@ func TestFrozenHolder(t *testing.T) {
 			if _, err := holder.WaitFor(regexp.MustCompile(`(ready)`)); err != nil {
 				t.Fatal(err)
 			}
-			signal := func(s syscall.Signal) {
-				t.Helper()
-				if err := holder.Cmd.Process.Signal(s); err != nil {
-					t.Fatal(err)
-				}
+			if err := holder.Pause(); err != nil {
+				t.Fatal(err)
 			}
-			signal(syscall.SIGSTOP)
 			if out, err := w.command("lock", "deploy", "--", w.concord, "put", "--with-lock", "deploy", "k", "new").CombinedOutput(); err != nil {
 				t.Fatalf("the next holder: %v: %s", err, out)
 			}
@@ -215,7 +211,9 @@ func TestFrozenHolder(t *testing.T) {
 			if code, err := holder.WaitFor(regexp.MustCompile(`exit code (\d+)`)); err != nil || code != "4" {
 				t.Errorf("a write after the lock was lost: exit code %s (%v), want 4", code, err)
 			}
-			signal(syscall.SIGCONT)
+			if err := holder.Resume(); err != nil {
+				t.Fatal(err)
+			}
 			<-holder.Ended
 			if code := holder.Cmd.ProcessState.ExitCode(); code != 4 {
 				t.Errorf("concord lock: exit code %d, want 4:\n%s", code, holder.Output())

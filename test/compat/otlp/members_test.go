@@ -3,9 +3,6 @@ package otlp
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -13,7 +10,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // member is a Concord process.
@@ -28,28 +24,27 @@ var protocols = [][2]string{{"grpc", "http"}, {"http", "grpc"}, {"http", "http"}
 // startMembers starts the members, which stop at the end of the test.
 func startMembers(t *testing.T, c *collector) (members []*member) {
 	t.Helper()
-	program, dir := cluster.ConcordFor(t), t.TempDir()
-	var peers []string
-	for i := range protocols {
-		members = append(members, &member{name: fmt.Sprint("n", i+1), addr: loopback.For(t)})
-		peers = append(peers, members[i].name+"="+loopback.For(t))
-	}
-	for i, m := range members {
-		cluster.StartFor(t, exec.Command(program, "serve", "--name", m.name, "--data-dir", filepath.Join(dir, m.name),
-			"--client-addr", m.addr, "--peers", strings.Join(peers, ","), "--secret", strings.Repeat("secret", 6),
+	processes := cluster.NewFor(t, cluster.Config{Size: len(protocols), Flags: []string{"--secret", strings.Repeat("secret", 6)}})
+	t.Cleanup(func() {
+		if err := processes.Terminate(); err != nil {
+			t.Error(err)
+		}
+	})
+	for i, p := range processes.Members {
+		p.Args = append(p.Args,
 			"--trace-endpoint", c.endpoint[protocols[i][0]], "--trace-protocol", protocols[i][0], "--trace-sample", "0",
-			"--metrics-endpoint", c.endpoint[protocols[i][1]], "--metrics-protocol", protocols[i][1], "--metrics-interval", "1s"))
+			"--metrics-endpoint", c.endpoint[protocols[i][1]], "--metrics-protocol", protocols[i][1], "--metrics-interval", "1s")
+		members = append(members, &member{name: p.Name, addr: p.ClientAddr})
+	}
+	if err := processes.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range members {
 		var err error
 		if m.client, err = clientv3.New(clientv3.Config{Endpoints: []string{m.addr}, Logger: zap.NewNop()}); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = m.client.Close() }) // the error is expected after the context has ended
-	}
-	for _, m := range members {
-		cluster.Until(t, m.name+" serves", func(ctx context.Context) error {
-			_, err := m.client.Get(ctx, "key")
-			return err
-		})
 	}
 	return members
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -23,7 +22,6 @@ import (
 
 	"github.com/concord-kv/concord/test/compat/authority"
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // patience is the timeout for starting or stopping a member on a busy machine.
@@ -81,38 +79,39 @@ func (c Config) String() string { return fmt.Sprintf("%s-%d-%s", c.Server, c.Mem
 // Cluster is a running cluster.
 type Cluster struct {
 	Config
-	tb       testing.TB
-	programs Programs
-	dir      string
-	keys     *authority.Authority // nil without TLS
-	peers    []string
-	clients  []string
-	running  []*cluster.Process // nil: stopped
+	tb      testing.TB
+	keys    *authority.Authority // nil without TLS
+	clients []string
+	members []*cluster.Member
 }
 
 // Start starts a cluster and waits until it serves.
 func (p Programs) Start(tb testing.TB, cfg Config) *Cluster {
 	tb.Helper()
-	c := &Cluster{Config: cfg, tb: tb, programs: p, dir: tb.TempDir(), running: make([]*cluster.Process, cfg.Members)}
-	scheme := "https://"
+	dir := tb.TempDir()
+	processes := cluster.NewFor(tb, cluster.Config{Program: p[cfg.Server], Dir: dir, Size: cfg.Members})
+	c := &Cluster{Config: cfg, tb: tb, members: processes.Members}
+	scheme := "https"
 	switch cfg.Security {
 	case Plain:
-		scheme = "http://"
+		scheme = "http"
 	case TLS:
 		c.keys = authority.New(tb, "server", "peer", "", "client")
 	}
-	for i := range cfg.Members {
-		c.peers = append(c.peers, scheme+loopback.For(tb))
-		if cfg.Sockets == "" {
-			c.clients = append(c.clients, scheme+loopback.For(tb))
-		} else {
-			c.clients = append(c.clients, fmt.Sprintf("%s%s%d", strings.Replace(scheme, "http", "unix", 1), cfg.Sockets, i))
+	for i, m := range c.members {
+		clientScheme := scheme
+		if cfg.Sockets != "" {
+			clientScheme = strings.Replace(scheme, "http", "unix", 1)
+			m.ClientAddr = fmt.Sprint(cfg.Sockets, i)
 		}
+		c.clients = append(c.clients, clientScheme+"://"+m.ClientAddr)
+		m.Args = append(processes.EtcdArgs(m, clientScheme, scheme), c.commonFlags()...)
+		if cfg.Server == Concord {
+			m.Args = append([]string{"etcd"}, m.Args...)
+		}
+		m.BeforeStart = func(cmd *exec.Cmd) { cmd.Dir = dir }
 	}
-	tb.Cleanup(c.end)
-	for i := range cfg.Members {
-		c.must(c.Launch(i))
-	}
+	c.must(processes.Launch())
 	for i := range cfg.Members {
 		c.must(c.Ready(tb.Context(), i))
 	}
@@ -137,18 +136,8 @@ func (c *Cluster) ClientTLS() *tls.Config {
 	return nil
 }
 
-func (c *Cluster) args(i int) []string {
-	var initial []string
-	for i, peer := range c.peers {
-		initial = append(initial, fmt.Sprintf("m%d=%s", i, peer))
-	}
-	name := fmt.Sprint("m", i)
-	args := []string{
-		"--name", name, "--data-dir", filepath.Join(c.dir, name),
-		"--listen-client-urls", c.clients[i], "--advertise-client-urls", c.clients[i],
-		"--listen-peer-urls", c.peers[i], "--initial-advertise-peer-urls", c.peers[i],
-		"--initial-cluster", strings.Join(initial, ","), "--unsafe-no-fsync", "--bcrypt-cost=4",
-	}
+func (c *Cluster) commonFlags() []string {
+	args := []string{"--unsafe-no-fsync", "--bcrypt-cost=4"}
 	switch c.Security {
 	case TLS:
 		args = append(args, c.keys.Flags()...)
@@ -158,8 +147,6 @@ func (c *Cluster) args(i int) []string {
 	return append(args, c.Flags...)
 }
 
-func (c *Cluster) log(i int) string { return filepath.Join(c.dir, fmt.Sprintf("m%d.log", i)) }
-
 func (c *Cluster) must(err error) {
 	c.tb.Helper()
 	if err != nil {
@@ -168,16 +155,7 @@ func (c *Cluster) must(err error) {
 }
 
 // Launch starts a stopped member and does not wait until it serves.
-func (c *Cluster) Launch(i int) (err error) {
-	args := c.args(i)
-	if c.Server == Concord {
-		args = append([]string{"etcd"}, args...)
-	}
-	cmd := exec.Command(c.programs[c.Server], args...)
-	cmd.Dir = c.dir
-	c.running[i], err = cluster.Start(cmd, c.log(i))
-	return err
-}
+func (c *Cluster) Launch(i int) error { return c.members[i].Start() }
 
 // HTTP returns an HTTP client for a member, and the base URL of the member.
 func (c *Cluster) HTTP(i int) (client *http.Client, base string) {
@@ -224,29 +202,14 @@ func (c *Cluster) Start(i int) {
 // Stop stops a member with SIGTERM, as systemd does.
 func (c *Cluster) Stop(i int) {
 	c.tb.Helper()
-	p := c.running[i]
-	c.running[i] = nil
 	// Accept both reactions to SIGTERM: etcd ends by this signal, Concord exits with code 0.
-	if err := p.Terminate(); err != nil && !strings.Contains(err.Error(), syscall.SIGTERM.String()) {
-		c.tb.Fatalf("member %d exited with %v", i, err)
+	if err := c.members[i].Terminate(); err != nil && !strings.Contains(err.Error(), syscall.SIGTERM.String()) {
+		c.tb.Fatal(err)
 	}
 }
 
 // Kill stops a member with SIGKILL.
-func (c *Cluster) Kill(i int) {
-	c.running[i].Kill()
-	c.running[i] = nil
-}
-
-// end stops all members. If the test failed, it prints the last lines of their logs.
-func (c *Cluster) end() {
-	for i := range c.running {
-		c.Kill(i)
-		if text, err := os.ReadFile(c.log(i)); c.tb.Failed() {
-			c.tb.Logf("log of m%d of %s (%v):\n%s", i, c.Config, err, text[max(0, len(text)-2000):])
-		}
-	}
-}
+func (c *Cluster) Kill(i int) { c.members[i].Kill() }
 
 // Client returns an etcd client that connects to the given members, or to all members if none are
 // given. If change is not nil, it can modify the client's configuration.
@@ -291,8 +254,8 @@ func (c *Cluster) Leader(ctx context.Context) (leader int) {
 }
 
 func (c *Cluster) findLeader(ctx context.Context) (int, error) {
-	for i, p := range c.running {
-		if p == nil {
+	for i, m := range c.members {
+		if m.Process == nil {
 			continue
 		}
 		s, err := c.status(ctx, i)

@@ -35,7 +35,7 @@ func (c *group) add(name string) *member {
 func (c *group) initial() string {
 	var list []string
 	for _, m := range c.members {
-		list = append(list, m.name+"="+m.peer)
+		list = append(list, m.Name+"="+m.peer)
 	}
 	return strings.Join(list, ",")
 }
@@ -70,13 +70,13 @@ func testCluster(t *testing.T, p programs, scheme string, keys *authority.Author
 	}
 	all := c.ctl(a, b, d)
 	for _, m := range c.members {
-		c.ctl(m).want("OK", "put", "by-"+m.name, "x")
+		c.ctl(m).want("OK", "put", "by-"+m.Name, "x")
 	}
 	all.want("3", "get", "by-", "--prefix", "--count-only", "-w", "fields")
 	list := all.run("member", "list")
 	for _, m := range c.members {
-		if !strings.Contains(list, ", started, "+m.name+", "+m.peer+", "+m.client+", false") {
-			t.Errorf("member list does not contain %s:\n%s", m.name, list)
+		if !strings.Contains(list, ", started, "+m.Name+", "+m.peer+", "+m.client+", false") {
+			t.Errorf("member list does not contain %s:\n%s", m.Name, list)
 		}
 	}
 	if keys != nil {
@@ -88,7 +88,7 @@ func testCluster(t *testing.T, p programs, scheme string, keys *authority.Author
 	all.want("OK", "put", "while-a-is-away", "x")
 	a.start(a.flags("--initial-cluster", founders, "--initial-cluster-token", "tkn", "--initial-cluster-state=new")...)
 	a.ready()
-	b.process.Kill()
+	b.Kill()
 	b.start(b.flags("--initial-cluster", "nonsense")...)
 	b.ready()
 	c.ctl(a).want("x", "get", "while-a-is-away")
@@ -107,7 +107,7 @@ func testUnixPeers(t *testing.T, p programs) {
 	}
 	for _, m := range c.members {
 		m.ready()
-		c.ctl(m).want("OK", "put", "by-"+m.name, "x")
+		c.ctl(m).want("OK", "put", "by-"+m.Name, "x")
 	}
 	if list := c.ctl(c.members[0]).run("member", "list"); !strings.Contains(list, c.members[1].peer) {
 		t.Errorf("member list does not contain %s:\n%s", c.members[1].peer, list)
@@ -142,7 +142,7 @@ func (c *group) replaceCertificate(m *member) {
 		c.t.Fatal("the member still uses the old certificate", err)
 	}
 	c.ctl(m).want("OK", "put", "new-certificate", "x")
-	if !strings.Contains(m.process.Output(), "certificates reloaded") {
+	if !strings.Contains(m.Output(), "certificates reloaded") {
 		c.t.Error("the log does not report the reloaded certificate")
 	}
 }
@@ -183,14 +183,14 @@ func (c *group) grow(through *member, others ...*member) {
 		c.ctl(m).want("OK", "put", "by-"+name, "x")
 		// The member has lost its data and cannot start with its old identity.
 		m.stop()
-		if err := os.Rename(m.dir, m.dir+".lost"); err != nil {
+		if err := os.Rename(m.DataDir, m.DataDir+".lost"); err != nil {
 			c.t.Fatal(err)
 		}
 		m.fails("has already been bootstrapped", flags...)
-		if err := os.RemoveAll(m.dir); err != nil {
+		if err := os.RemoveAll(m.DataDir); err != nil {
 			c.t.Fatal(err)
 		}
-		if err := os.Rename(m.dir+".lost", m.dir); err != nil {
+		if err := os.Rename(m.DataDir+".lost", m.DataDir); err != nil {
 			c.t.Fatal(err)
 		}
 		m.start(flags...)
@@ -205,12 +205,12 @@ func (c *group) testForceNewCluster(m *member) {
 	one := c.ctl(m)
 	one.want("OK", "put", "last", "x")
 	for _, m := range c.members {
-		m.process.Kill()
+		m.Kill()
 	}
 	m.start(m.flags("--force-new-cluster")...)
 	m.ready()
 	one.want("x", "get", "last")
-	if list := one.run("member", "list"); strings.Count(list, "\n") != 1 || !strings.Contains(list, m.name) {
+	if list := one.run("member", "list"); strings.Count(list, "\n") != 1 || !strings.Contains(list, m.Name) {
 		c.t.Errorf("members:\n%s", list)
 	}
 	one.want("OK", "put", "afterwards", "x")
@@ -221,7 +221,7 @@ func (c *group) testForceNewCluster(m *member) {
 	// The cluster accepts new members again.
 	next := c.add("next")
 	one.run("member", "add", "next", "--peer-urls="+next.peer)
-	next.start(next.flags("--initial-cluster", fmt.Sprintf("%s=%s,%s=%s", m.name, m.peer, next.name, next.peer), "--initial-cluster-state=existing")...)
+	next.start(next.flags("--initial-cluster", fmt.Sprintf("%s=%s,%s=%s", m.Name, m.peer, next.Name, next.peer), "--initial-cluster-state=existing")...)
 	next.ready()
 	c.ctl(next).want("x", "get", "afterwards")
 	next.stop()

@@ -44,28 +44,24 @@ func reserve(t *testing.T, scheme string) string {
 
 // member is a process that can be stopped and restarted.
 type member struct {
+	*cluster.Member
 	t            *testing.T
-	program      string
-	dir          string
 	client, peer string // URLs
-	name         string
 	env, args    []string
-	process      *cluster.Process // of the last start
 }
 
 func newMember(t *testing.T, p programs, name, clientScheme, peerScheme string) *member {
 	t.Helper()
-	return &member{
-		t: t, program: p.etcd, name: name, dir: filepath.Join(t.TempDir(), name+".etcd"),
-		client: reserve(t, clientScheme), peer: reserve(t, peerScheme),
-	}
+	m := cluster.NewFor(t, cluster.Config{Program: p.etcd, Size: 1}).Members[0]
+	m.Name = name
+	return &member{Member: m, t: t, client: clientScheme + "://" + m.ClientAddr, peer: peerScheme + "://" + m.PeerAddr}
 }
 
 // flags returns the usual flags, some with one and some with two hyphens, as etcd
 // accepts both forms.
 func (m *member) flags(more ...string) []string {
 	return append(append([]string{
-		"--name", m.name, "--data-dir=" + m.dir,
+		"--name", m.Name, "--data-dir=" + m.DataDir,
 		"--listen-client-urls", m.client, "--advertise-client-urls=" + m.client,
 		"-listen-peer-urls", m.peer, "-initial-advertise-peer-urls=" + m.peer,
 	}, m.args...), more...)
@@ -74,11 +70,14 @@ func (m *member) flags(more ...string) []string {
 // start starts the process with these arguments and does not wait until it serves.
 func (m *member) start(args ...string) {
 	m.t.Helper()
-	cmd := exec.Command(m.program, args...)
-	cmd.Env, cmd.Dir = append(os.Environ(), m.env...), filepath.Dir(m.dir)
-	cmd.Stdout = io.Discard // only the log on the standard error counts
-	m.process = cluster.StartFor(m.t, cmd)
-	m.t.Cleanup(m.process.Kill)
+	m.Args = args
+	m.BeforeStart = func(cmd *exec.Cmd) {
+		cmd.Env, cmd.Dir = append(os.Environ(), m.env...), filepath.Dir(m.DataDir)
+		cmd.Stdout = io.Discard // only the log on the standard error counts
+	}
+	if err := m.Start(); err != nil {
+		m.t.Fatal(err)
+	}
 }
 
 var readyMessage = regexp.MustCompile("ready to serve client requests")
@@ -86,8 +85,8 @@ var readyMessage = regexp.MustCompile("ready to serve client requests")
 // ready waits for etcd's log message that the member serves clients.
 func (m *member) ready() {
 	m.t.Helper()
-	if _, err := m.process.WaitFor(readyMessage); err != nil {
-		m.t.Fatalf("%s: %v", m.name, err)
+	if _, err := m.WaitFor(readyMessage); err != nil {
+		m.t.Fatalf("%s: %v", m.Name, err)
 	}
 }
 
@@ -95,8 +94,8 @@ func (m *member) ready() {
 // without an error.
 func (m *member) stop() {
 	m.t.Helper()
-	if err := m.process.Terminate(); err != nil {
-		m.t.Errorf("%s exited with %v", m.name, err)
+	if err := m.Terminate(); err != nil {
+		m.t.Error(err)
 	}
 }
 
@@ -105,8 +104,8 @@ func (m *member) fails(want string, args ...string) {
 	m.t.Helper()
 	m.start(args...)
 	var exit *exec.ExitError
-	if err := m.process.Wait(); !errors.As(err, &exit) || !strings.Contains(m.process.Output(), want) {
-		m.t.Errorf("%s %q exited with %v, want the message %q", m.name, args, err, want)
+	if err := m.Wait(); !errors.As(err, &exit) || !strings.Contains(m.Output(), want) {
+		m.t.Errorf("%s %q exited with %v, want the message %q", m.Name, args, err, want)
 	}
 }
 

@@ -109,10 +109,10 @@ func testRejectedSettings(t *testing.T, p programs) {
 	} {
 		m.fails(want, args...)
 	}
-	if err := os.MkdirAll(filepath.Join(m.dir, "member", "snap"), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(m.DataDir, "member", "snap"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(m.dir, "member", "snap", "db"), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(m.DataDir, "member", "snap", "db"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	m.fails("contains data of etcd", m.flags()...)
@@ -161,18 +161,18 @@ func testSingleMember(t *testing.T, p programs) {
 		t.Error("the gRPC address serves HTTP although HTTP has a separate address")
 	}
 	for _, flag := range []string{"snapshot-count", "pre-vote"} {
-		if n := strings.Count(m.process.Output(), `"flag":"`+flag+`"`); n != 1 {
+		if n := strings.Count(m.Output(), `"flag":"`+flag+`"`); n != 1 {
 			t.Errorf("--%s is logged %d times", flag, n)
 		}
 	}
-	if strings.Contains(m.process.Output(), "max-wals") {
+	if strings.Contains(m.Output(), "max-wals") {
 		t.Error("the log contains a flag with its default value")
 	}
 	m.stop()
 	m.start(args...)
 	m.ready()
 	c.want("a\n1\n", "get", "a")
-	m.process.Kill() // SIGKILL leaves the socket file
+	m.Kill() // SIGKILL leaves the socket file
 	m.start(append(args, "--force-new-cluster")...)
 	m.ready()
 	c.want("a\n1\n", "get", "a")
@@ -185,14 +185,14 @@ func testSingleMember(t *testing.T, p programs) {
 func testEnvironment(t *testing.T, p programs) {
 	m := newMember(t, p, "env", "http", "http")
 	m.env = []string{
-		"ETCD_NAME=env", "ETCD_DATA_DIR=" + m.dir, "ETCD_LISTEN_CLIENT_URLS=" + m.client, "ETCD_ADVERTISE_CLIENT_URLS=" + m.client,
+		"ETCD_NAME=env", "ETCD_DATA_DIR=" + m.DataDir, "ETCD_LISTEN_CLIENT_URLS=" + m.client, "ETCD_ADVERTISE_CLIENT_URLS=" + m.client,
 		"ETCD_LISTEN_PEER_URLS=" + m.peer, "ETCD_INITIAL_ADVERTISE_PEER_URLS=" + m.peer, "ETCD_MAX_TXN_OPS=2",
 		"ETCD_ENABLE_GRPC_GATEWAY=false", "ETCD_UNHEARD_OF=1", "ETCD_LOG_LEVEL=error",
 	}
 	m.start("--log-level=info")
 	m.ready()
 	for _, want := range []string{"ignoring unknown environment variable", "ETCD_UNHEARD_OF", "ignoring environment variable because the flag is set"} {
-		if !strings.Contains(m.process.Output(), want) {
+		if !strings.Contains(m.Output(), want) {
 			t.Errorf("%q is not in the log", want)
 		}
 	}
@@ -224,7 +224,7 @@ peer-transport-security:
 log-outputs: [stderr]
 auto-compaction-mode: revision
 auto-compaction-retention: "1000"
-`, m.dir, m.client, m.client, m.peer, m.peer, m.peer)
+`, m.DataDir, m.client, m.client, m.peer, m.peer, m.peer)
 	if err := os.WriteFile(path, []byte(settings), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +232,7 @@ auto-compaction-retention: "1000"
 	m.ready()
 	c := ctl{t, p.etcdctl, []string{"--endpoints", m.client}}
 	c.want("file", "member", "list")
-	if !strings.Contains(m.process.Output(), "color") {
+	if !strings.Contains(m.Output(), "color") {
 		t.Error("an unknown setting is not in the log")
 	}
 	m.stop()
@@ -245,7 +245,7 @@ func testAutoTLS(t *testing.T, p programs) {
 	args := m.flags("--auto-tls", "--peer-auto-tls", "--initial-cluster", "auto="+m.peer)
 	m.start(args...)
 	m.ready()
-	cert := filepath.Join(m.dir, "fixtures", "client", "cert.pem")
+	cert := filepath.Join(m.DataDir, "fixtures", "client", "cert.pem")
 	before, err := os.ReadFile(cert)
 	if err != nil {
 		t.Fatal(err)
