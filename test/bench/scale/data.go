@@ -36,15 +36,15 @@ func (b *benchmark) fill(ctx context.Context) error {
 		for n := i * keysPerTxn; n < min((i+1)*keysPerTxn, b.keys); n++ {
 			txn.Success = append(txn.Success, kv.Op{Kind: kv.OpPut, Key: keyOf(n), Value: valueOf(n)})
 		}
-		_, err := b.client.Txn(ctx, txn)
+		_, err := b.Client.Txn(ctx, txn)
 		return err
 	})
 }
 
 // check verifies the data of each member by reading all keys. This includes the keys that were written while the benchmark ran.
 func (b *benchmark) check(ctx context.Context) error {
-	return bench.ForEach(ctx, len(b.members), len(b.members), func(i int) error {
-		m := b.members[i]
+	return bench.ForEach(ctx, len(b.Members), len(b.Members), func(i int) error {
+		m := b.Members[i]
 		err := b.writes.Check(ctx, b.direct[m])
 		if err == nil {
 			err = checkKeys(ctx, b.direct[m], b.keys)

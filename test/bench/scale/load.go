@@ -40,10 +40,10 @@ func (b *benchmark) write(ctx context.Context, stopping <-chan struct{}) (longes
 	for newKey := true; ; newKey = !newKey {
 		began := time.Now()
 		if newKey {
-			err = b.writes.Put(ctx, b.client)
+			err = b.writes.Put(ctx, b.Client)
 		} else {
 			n := rand.IntN(b.keys)
-			_, err = kv.Put(ctx, b.client, keyOf(n), valueOf(n))
+			_, err = kv.Put(ctx, b.Client, keyOf(n), valueOf(n))
 		}
 		if err != nil {
 			return 0, err

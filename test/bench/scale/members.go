@@ -5,14 +5,12 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
-	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // benchmark contains the cluster under test.
@@ -20,10 +18,8 @@ type benchmark struct {
 	cluster.Workspace
 	keys int
 
-	members  []*cluster.Member // always three; a new member reuses the addresses of a removed one
-	direct   map[*cluster.Member]*client.Client
-	client   *client.Client // uses all members
-	releases []func()       // end the reservations of the addresses
+	*cluster.Cluster // always has three members; a new member reuses the addresses of a removed one
+	direct           map[*cluster.Member]*client.Client
 
 	writes      *cluster.Writes // of the load
 	inBackup    *cluster.Writes // acknowledged before the backup began
@@ -33,42 +29,28 @@ type benchmark struct {
 // memoryLimit returns the limit of each member in bytes. A member that needs more rejects writes, which fails the benchmark.
 func (b *benchmark) memoryLimit() int64 { return 512<<20 + 2*valueBytes*int64(b.keys) }
 
-func (b *benchmark) dataDir(m *cluster.Member) string { return filepath.Join(b.Dir, m.Name) }
-
 // form starts an empty cluster.
 func (b *benchmark) form(ctx context.Context) error {
-	var addrs []string
-	for range 6 {
-		addr, release, err := loopback.Reserve()
-		if err != nil {
-			return err
-		}
-		addrs = append(addrs, addr)
-		b.releases = append(b.releases, release)
-	}
-	clientAddrs, peerAddrs := addrs[:3], addrs[3:]
 	secret, err := cluster.Run(b.Program, "secret")
 	if err != nil {
 		return err
 	}
+	b.Cluster, err = cluster.New(cluster.Config{Program: b.Program, Dir: b.Dir, Size: 3, Timeout: stepTimeout})
+	if err != nil {
+		return err
+	}
 	b.direct = map[*cluster.Member]*client.Client{}
-	for i, addr := range clientAddrs {
-		m := &cluster.Member{Name: fmt.Sprint("n", i+1), ClientAddr: addr, Program: b.Program}
-		m.LogFile = b.dataDir(m) + ".log"
-		m.Args = []string{
-			"serve", "--name", m.Name, "--data-dir", b.dataDir(m), "--client-addr", addr, "--peer-addr", peerAddrs[i], "--dns-addr", "off",
-			"--cluster", "scale", "--secret", secret, "--no-multicast", "--join", strings.Join(peerAddrs, ","),
-			"--memory-limit", fmt.Sprint(b.memoryLimit()),
-		}
-		direct, err := client.New(client.Config{Endpoints: []string{addr}, Timeout: stepTimeout})
+	for _, m := range b.Members {
+		m.Args = m.ServeArgs("--peer-addr", m.PeerAddr, "--dns-addr", "off",
+			"--cluster", "scale", "--secret", secret, "--no-multicast", "--join", strings.Join(b.PeerAddrs(), ","),
+			"--memory-limit", fmt.Sprint(b.memoryLimit()))
+		direct, err := client.New(client.Config{Endpoints: []string{m.ClientAddr}, Timeout: stepTimeout})
 		if err != nil {
 			return err
 		}
 		b.direct[m] = direct
-		b.members = append(b.members, m)
 	}
-	b.client, err = client.New(client.Config{Endpoints: clientAddrs, Timeout: stepTimeout})
-	if err != nil {
+	if err := b.Connect(client.Config{Timeout: stepTimeout}); err != nil {
 		return err
 	}
 	b.writes = new(cluster.Writes)
@@ -76,16 +58,10 @@ func (b *benchmark) form(ctx context.Context) error {
 }
 
 func (b *benchmark) close() {
-	if b.client != nil {
-		_ = b.client.Close() // errors no longer matter after the measurement
+	for _, direct := range b.direct {
+		_ = direct.Close() // errors no longer matter after the measurement
 	}
-	for _, m := range b.members {
-		_ = b.direct[m].Close()
-		m.Kill()
-	}
-	for _, release := range b.releases {
-		release()
-	}
+	b.Cluster.Close()
 }
 
 // awaitWrite retries a put on the member m until it succeeds. The success proves that m has applied all earlier writes.
@@ -98,17 +74,14 @@ func (b *benchmark) awaitWrite(ctx context.Context, m *cluster.Member) error {
 
 // roles returns the leader and one follower.
 func (b *benchmark) roles(ctx context.Context) (leader, follower *cluster.Member, err error) {
-	leader, err = cluster.Leader(ctx, b.client, stepTimeout, b.members)
-	if leader == b.members[0] {
-		return leader, b.members[1], err
-	}
-	return leader, b.members[0], err
+	leader, err = b.Leader(ctx)
+	return leader, b.Others(leader)[0], err
 }
 
 // destroy kills m and deletes its data.
 func (b *benchmark) destroy(m *cluster.Member) error {
 	m.Kill()
-	return os.RemoveAll(b.dataDir(m))
+	return os.RemoveAll(m.DataDir)
 }
 
 // command runs the concord program, and records its peak memory.
@@ -124,7 +97,7 @@ func (b *benchmark) command(ctx context.Context, args ...string) error {
 
 func (b *benchmark) resetPeakMemory() error {
 	b.commandPeak = 0
-	for _, m := range b.members {
+	for _, m := range b.Members {
 		if m.Process == nil {
 			continue
 		}
@@ -138,7 +111,7 @@ func (b *benchmark) resetPeakMemory() error {
 // peakMemory returns the highest resident memory of one member or command since resetPeakMemory, in bytes.
 func (b *benchmark) peakMemory() (int64, error) {
 	highest := b.commandPeak
-	for _, m := range b.members {
+	for _, m := range b.Members {
 		if m.Process == nil {
 			continue
 		}

@@ -10,21 +10,16 @@ import (
 
 // growToThree starts the stopped members, and waits until all three members are voters and accept writes.
 func (b *benchmark) growToThree(ctx context.Context) error {
-	for _, m := range b.members {
-		if m.Process != nil {
-			continue
-		}
-		if err := m.Start(); err != nil {
-			return err
-		}
+	if err := b.Launch(); err != nil {
+		return err
 	}
-	for _, m := range b.members {
+	for _, m := range b.Members {
 		if err := b.awaitWrite(ctx, m); err != nil {
 			return err
 		}
 	}
 	return cluster.Retry(ctx, stepTimeout, func(ctx context.Context) error {
-		members, err := b.client.Members(ctx)
+		members, err := b.Client.Members(ctx)
 		for _, m := range members {
 			if m.Learner {
 				return fmt.Errorf("%s is a learner", m.Name)
@@ -57,7 +52,7 @@ func (b *benchmark) transferLeadership(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = b.client.ClusterMoveLeader(ctx, follower.Name)
+	_, err = b.Client.ClusterMoveLeader(ctx, follower.Name)
 	return err
 }
 
@@ -93,7 +88,7 @@ func (b *benchmark) checkAndDestroy(ctx context.Context) error {
 	if err := b.check(ctx); err != nil {
 		return err
 	}
-	for _, m := range b.members {
+	for _, m := range b.Members {
 		if err := b.destroy(m); err != nil {
 			return err
 		}
@@ -102,9 +97,9 @@ func (b *benchmark) checkAndDestroy(ctx context.Context) error {
 }
 
 func (b *benchmark) restore(ctx context.Context) error {
-	first := b.members[0]
+	first := b.Members[0]
 	b.writes = b.inBackup
-	if err := b.command(ctx, "backup", "restore", b.backupFile(), "--name", first.Name, "--data-dir", b.dataDir(first)); err != nil {
+	if err := b.command(ctx, "backup", "restore", b.backupFile(), "--name", first.Name, "--data-dir", first.DataDir); err != nil {
 		return err
 	}
 	if err := first.Start(); err != nil {
