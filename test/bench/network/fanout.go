@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -19,79 +17,47 @@ import (
 	"github.com/concord-kv/concord/internal/cli/bench"
 )
 
-// fanout describes a load in which many watchers receive every change of one key.
-type fanout struct {
-	watchers int
-	puts     int           // per measurement
-	pause    time.Duration // between two puts; 0 means that all puts start at once
-}
-
-// fanouts contains the benchmarks that measure watch events instead of requests.
-var fanouts = map[string]fanout{
-	"fanout":        {watchers: 1000, puts: 100},
-	"fanout-steady": {watchers: 1000, puts: 200, pause: 10 * time.Millisecond},
-	"fanout-large":  {watchers: 100_000, puts: 20},
-}
-
+// These constants describe a load in which many watchers receive every change of one key.
 const (
 	fanoutKey        = "fanout"
+	fanoutWatches    = 1000
+	fanoutPuts       = 200                   // per round
+	fanoutPause      = 10 * time.Millisecond // between two puts
 	watchesPerStream = 100
 )
 
-// measureFanout opens the watchers on each cluster, and then measures the clusters alternately.
-func (s *settings) measureFanout(ctx context.Context, clusters []*servers, op string) ([][]result, error) {
-	f := fanouts[op]
+// steadyEvents opens the watches, and measures the delivery of their events.
+func steadyEvents(ctx context.Context, c *servers) (result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	receivers := make([][]*eventCounter, len(clusters))
-	for i, c := range clusters {
-		receivers[i] = make([]*eventCounter, f.watchers/watchesPerStream)
-		err := runAll(len(receivers[i]), func(n int) (err error) {
-			receivers[i][n], err = openCounter(ctx, c, n)
-			return err
-		})
-		if err != nil {
-			return nil, fmt.Errorf("%s: %s: %w", c.name, op, err)
-		}
+	receivers := make([]*eventCounter, fanoutWatches/watchesPerStream)
+	err := bench.ForEach(ctx, len(receivers), len(receivers), func(n int) (err error) {
+		receivers[n], err = openCounter(ctx, c, n)
+		return err
+	})
+	if err != nil {
+		return result{}, err
 	}
-	results := make([][]result, len(clusters))
-	for round := range s.rounds {
-		for n := range clusters {
-			i := (round + n) % len(clusters)
-			m, err := f.measure(ctx, clusters[i], receivers[i], s.value)
-			if err != nil {
-				return nil, fmt.Errorf("%s: %s: %w", clusters[i].name, op, err)
-			}
-			results[i] = append(results[i], m.result())
-		}
-	}
-	return results, nil
+	return c.timed(func() (*bench.Result, error) { return fanOut(ctx, c, receivers) })
 }
 
-// measure writes to the key fanoutKey and waits until each watcher has received every change. Each
+// fanOut writes to the key fanoutKey and waits until each watcher has received every change. Each
 // watch event counts as one operation. The latency of an event is measured from the start of the
 // put that caused it.
-func (f fanout) measure(ctx context.Context, c *servers, receivers []*eventCounter, size int) (measurement, error) {
+func fanOut(ctx context.Context, c *servers, receivers []*eventCounter) (*bench.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	before, err := c.usage()
-	if err != nil {
-		return measurement{}, err
-	}
 	start := time.Now()
 	var all sync.WaitGroup
-	errs := make(chan error, len(receivers)+f.puts)
-	m := measurement{Result: new(bench.Result)}
+	errs := make(chan error, len(receivers)+fanoutPuts)
+	m := new(bench.Result)
 	for _, r := range receivers {
-		all.Go(func() { errs <- r.receive(f.puts*watchesPerStream, &m.Latency) })
+		all.Go(func() { errs <- r.receive(fanoutPuts*watchesPerStream, &m.Latency) })
 	}
-	for i := range f.puts {
+	for i := range fanoutPuts {
 		all.Go(func() {
-			time.Sleep(time.Duration(i) * f.pause)
-			_, err := c.conns[i%len(c.conns)].Put(ctx, fanoutKey, fmt.Sprintf("%-*d", size, time.Now().UnixNano()))
-			if errors.Is(err, rpctypes.ErrTimeout) { // etcd still executes the put; the receivers check this
-				err = nil
-			}
+			time.Sleep(time.Duration(i) * fanoutPause)
+			_, err := c.conns[i%len(c.conns)].Put(ctx, fanoutKey, fmt.Sprintf("%-*d", valueBytes, time.Now().UnixNano()))
 			errs <- err
 		})
 	}
@@ -99,17 +65,15 @@ func (f fanout) measure(ctx context.Context, c *servers, receivers []*eventCount
 		select {
 		case err := <-errs:
 			if err != nil {
-				return measurement{}, err
+				return nil, err
 			}
 		case <-ctx.Done():
-			return measurement{}, fmt.Errorf("wait for events: %w", ctx.Err())
+			return nil, fmt.Errorf("wait for events: %w", ctx.Err())
 		}
 	}
 	all.Wait()
 	m.Elapsed = time.Since(start)
-	after, err := c.usage()
-	m.usage = after.since(before)
-	return m, err
+	return m, nil
 }
 
 // eventCounter counts the events of one stream. It does not decode whole responses, because the clients share
@@ -219,9 +183,9 @@ func eachField(data []byte, f func(num protowire.Number, value []byte, number ui
 }
 
 // openRawWatch opens a watch stream whose responses are not decoded.
-func openRawWatch(ctx context.Context, conn *grpc.ClientConn, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func openRawWatch(ctx context.Context, conn *grpc.ClientConn) (grpc.ClientStream, error) {
 	return conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, pb.Watch_Watch_FullMethodName,
-		append(opts, grpc.ForceCodecV2(rawCodec{}))...)
+		grpc.ForceCodecV2(rawCodec{}))
 }
 
 // rawCodec is a gRPC codec that encodes requests as usual, but does not decode responses. It copies

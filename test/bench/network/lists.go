@@ -17,11 +17,10 @@ var listRows = []string{
 
 // measureLists runs the benchmarks in listRows, and appends their table rows to lines. Each round starts new members.
 func (s *settings) measureLists(ctx context.Context, lines []string) ([]string, error) {
-	s.members = 1
 	values := make([][2][]float64, len(listRows))
 	for range s.rounds {
 		for i, store := range []string{"concord", "etcd"} {
-			err := s.withCluster(ctx, store, func(ctx context.Context, c *servers) error {
+			err := s.withCluster(ctx, store, 1, func(ctx context.Context, c *servers) error {
 				round, err := s.listRound(ctx, c)
 				for row, value := range round {
 					values[row][i] = append(values[row][i], value)

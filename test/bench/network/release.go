@@ -25,25 +25,27 @@ func (s *settings) releaseRows() []releaseRow {
 	const many = "--clients 100 --conns 10 "
 	one, three, both := []int{1}, []int{3}, []int{1, 3}
 	all := slices.Concat([]string{"concord"}, s.releases, []string{"etcd"})
-	own, last := []string{"concord-" + withOwnClient, "etcd"}, all[:2]
+	own, last := []string{"concord", "etcd"}, all[:2]
 	return []releaseRow{
-		{"put, 1 caller", three, all, s.goClient("put", 1)},
-		{"put, 3 callers", three, all, s.goClient("put", 3)},
+		{"put, 1 caller", three, all, s.etcdClient(put, 1)},
+		{"put, 3 callers", three, all, s.etcdClient(put, 3)},
 		{"benchmark put", one, all, s.etcdTool(20_000, many+"put --total 20000 --val-size 256 --key-space-size 10000")},
 		{"benchmark range", both, all, s.etcdTool(20_000, many+"range ready --total 20000")},
 		{"benchmark lease-keepalive", one, all, s.etcdTool(15_000, many+"lease-keepalive --total 15000")},
 		{"benchmark watch", both, all, s.etcdTool(300_000, "--clients 10 --conns 10 watch --put-total 300 --streams 10 --watch-per-stream 100")},
-		{"1,000 watches, 100 puts per second", one, last, s.steadyEvents},
-		{"own Go client, put", both, own, s.goClient("put", 1000)},
-		{"own Go client, get", both, own, s.goClient("get", 1000)},
-		{"concord bench put", both, last, s.benchCommand("put")},
-		{"concord bench get", both, last, s.benchCommand("get")},
+		{"1,000 watches, 100 puts per second", one, last, steadyEvents},
+		{"own Go client, put", both, own, s.ownClient("put", put)},
+		{"own Go client, get", both, own, s.ownClient("get", get)},
+		{"concord bench put", both, last, s.benchCommand("put", 1000)},
+		{"concord bench get", both, last, s.benchCommand("get", 1000)},
 	}
 }
 
 // measureReleases compares Concord with earlier commits and with etcd.
 func (s *settings) measureReleases(ctx context.Context) (err error) {
-	s.value, s.keys, s.conns = 256, 10_000, []int{10}
+	if s.programs["etcd"], err = s.build(ctx, "etcd", cluster.EtcdPackage); err != nil {
+		return err
+	}
 	if s.programs["benchmark"], err = s.build(ctx, "benchmark", "go.etcd.io/etcd/v3/tools/benchmark"); err != nil {
 		return err
 	}
@@ -61,8 +63,8 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 		if !strings.Contains(r.name, s.only) {
 			continue
 		}
-		for _, s.members = range r.members {
-			if err := s.compareStores(ctx, r, nil); err != nil {
+		for _, members := range r.members {
+			if err := s.compareStores(ctx, r, members, nil); err != nil {
 				return fmt.Errorf("%s: %w", r.name, err)
 			}
 		}
@@ -83,10 +85,10 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 // compareStores runs the benchmark r on one new cluster per store, and prints the results. It starts the clusters recursively; the
 // argument clusters holds those already running. Clusters are not reused between benchmarks, because a faster store would then begin
 // with more data.
-func (s *settings) compareStores(ctx context.Context, r releaseRow, clusters []*servers) error {
+func (s *settings) compareStores(ctx context.Context, r releaseRow, members int, clusters []*servers) error {
 	if len(clusters) < len(r.stores) {
-		return s.withCluster(ctx, r.stores[len(clusters)], func(ctx context.Context, c *servers) error {
-			return s.compareStores(ctx, r, append(clusters, c))
+		return s.withCluster(ctx, r.stores[len(clusters)], members, func(ctx context.Context, c *servers) error {
+			return s.compareStores(ctx, r, members, append(clusters, c))
 		})
 	}
 	results := make([][]result, len(clusters))
@@ -101,7 +103,7 @@ func (s *settings) compareStores(ctx context.Context, r releaseRow, clusters []*
 		}
 	}
 	for i := 1; i < len(results); i++ {
-		fmt.Printf("| %d | %s | %s | %s |\n", s.members, r.name, r.stores[i], compareCells(results[0], results[i]))
+		fmt.Printf("| %d | %s | %s | %s |\n", members, r.name, r.stores[i], compareCells(results[0], results[i]))
 	}
 	return nil
 }

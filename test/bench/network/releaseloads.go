@@ -48,9 +48,11 @@ func (s *settings) etcdTool(operations float64, args string) measureRound {
 }
 
 // benchCommand runs 'concord bench' with the same binary as the members, so that each version uses its own Go client.
-func (s *settings) benchCommand(op string) measureRound {
+// The command uses as many keys as callers.
+func (s *settings) benchCommand(op string, callers int) measureRound {
 	return func(ctx context.Context, c *servers) (result, error) {
-		args := fmt.Sprintf("bench %s --clients 1000 --keys 1000 --connections %d --duration %v -o json", op, len(c.endpoints), s.duration)
+		args := fmt.Sprintf("bench %s --clients %d --keys %d --connections %d --duration %v -o json",
+			op, callers, callers, len(c.endpoints), s.duration)
 		out, used, err := c.runClient(ctx, c.program, args)
 		if err != nil {
 			return result{}, err
@@ -71,26 +73,4 @@ func (s *settings) benchCommand(op string) measureRound {
 		r.p50 = time.Duration(reported.P50 * float64(time.Millisecond))
 		return r, err
 	}
-}
-
-// goClient returns a benchmark in which the given number of goroutines call the operation op. They use at most one connection per
-// member. If there is only one goroutine, it connects to the leader.
-func (s *settings) goClient(op string, callers int) measureRound {
-	return func(ctx context.Context, c *servers) (result, error) {
-		m, err := s.measure(ctx, c, op, load{callers, min(callers, len(c.endpoints))}, s.duration)
-		if err != nil {
-			return result{}, err
-		}
-		return m.result(), nil
-	}
-}
-
-func (s *settings) steadyEvents(ctx context.Context, c *servers) (result, error) {
-	once := *s
-	once.rounds = 1
-	results, err := once.measureFanout(ctx, []*servers{c}, "fanout-steady")
-	if err != nil {
-		return result{}, err
-	}
-	return results[0][0], nil
 }

@@ -4,7 +4,7 @@ import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.ZooDefs;
 import org.apache.zookeeper.ZooKeeper;
 
-/** Writes 256 bytes with one caller per address. For each line of its input, it runs that many seconds, and prints the rate. */
+/** Writes 256 bytes with one caller per address. For each line of its input, it runs that many milliseconds, and prints the rate. */
 public final class Puts {
     private Puts() {}
 
@@ -16,8 +16,8 @@ public final class Puts {
             clients[i].create("/" + i, value, ZooDefs.Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT);
         }
         for (var input = new java.util.Scanner(System.in); input.hasNextInt(); ) {
-            int seconds = input.nextInt();
-            long end = System.nanoTime() + seconds * 1_000_000_000L;
+            int millis = input.nextInt();
+            long end = System.nanoTime() + millis * 1_000_000L;
             AtomicLong puts = new AtomicLong();
             Thread[] callers = new Thread[clients.length];
             for (int i = 0; i < clients.length; i++) {
@@ -37,7 +37,7 @@ public final class Puts {
             for (Thread caller : callers) {
                 caller.join();
             }
-            System.out.println(puts.get() / seconds);
+            System.out.println(puts.get() * 1000 / millis);
         }
     }
 }
