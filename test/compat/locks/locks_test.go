@@ -185,18 +185,19 @@ func TestExclusion(t *testing.T) {
 }
 
 // TestFrozenHolder suspends 'concord lock' until another client has acquired the lock. The program of the
-// suspended process then cannot write, and ends when the process continues.
+// suspended process must have ended by then, and a write with its fencing token must fail.
 func TestFrozenHolder(t *testing.T) {
 	for _, server := range []string{processes.Concord, processes.Etcd} {
 		t.Run(server, func(t *testing.T) {
 			w := newWorld(t, server)
 			holder, err := cluster.Start(w.command("lock", "deploy", "--ttl", "2s", "--", "sh", "-c",
-				`trap "" TERM; exec 9>"$GUARD.held"; flock -n 9; "$CONCORD" put --with-lock deploy k old && echo ready; while [ ! -e "$GUARD" ]; do sleep 0.01; done; "$CONCORD" put --with-lock deploy k old; echo "exit code $?"; sleep 100`), "")
+				`trap "" TERM; exec 9>"$GUARD.held"; flock -n 9; "$CONCORD" put --with-lock deploy k old && echo "ready $CONCORD_LOCK $CONCORD_FENCE"; sleep 100`), "")
 			if err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(holder.Kill)
-			if _, err := holder.WaitFor(regexp.MustCompile(`(ready)`)); err != nil {
+			held, err := holder.WaitFor(regexp.MustCompile(`ready (.+)\n`))
+			if err != nil {
 				t.Fatal(err)
 			}
 			if err := holder.Pause(); err != nil {
@@ -205,11 +206,16 @@ func TestFrozenHolder(t *testing.T) {
 			if out, err := w.command("lock", "deploy", "--", w.concord, "put", "--with-lock", "deploy", "k", "new").CombinedOutput(); err != nil {
 				t.Fatalf("the next holder: %v: %s", err, out)
 			}
-			if err := os.WriteFile(w.guard, nil, 0o600); err != nil { // the program continues
-				t.Fatal(err)
+			if f, err := lockFile(w.guard + ".held"); err != nil {
+				t.Errorf("a process of the program is still running: %v", err)
+			} else {
+				_ = f.Close()
 			}
-			if code, err := holder.WaitFor(regexp.MustCompile(`exit code (\d+)`)); err != nil || code != "4" {
-				t.Errorf("a write after the lock was lost: exit code %s (%v), want 4", code, err)
+			key, fence, _ := strings.Cut(held, " ")
+			late := w.command("put", "--with-lock", "deploy", "k", "old")
+			late.Env = append(late.Env, "CONCORD_LOCK="+key, "CONCORD_FENCE="+fence)
+			if out, err := late.CombinedOutput(); late.ProcessState.ExitCode() != 4 {
+				t.Errorf("a write after the lock was lost: %v, want exit code 4: %s", err, out)
 			}
 			if err := holder.Resume(); err != nil {
 				t.Fatal(err)
@@ -217,11 +223,6 @@ func TestFrozenHolder(t *testing.T) {
 			<-holder.Ended
 			if code := holder.Cmd.ProcessState.ExitCode(); code != 4 {
 				t.Errorf("concord lock: exit code %d, want 4:\n%s", code, holder.Output())
-			}
-			if f, err := lockFile(w.guard + ".held"); err != nil {
-				t.Errorf("a process of the program is still running: %v", err)
-			} else {
-				_ = f.Close()
 			}
 			if out, err := w.command("get", "k").Output(); err != nil || !bytes.Equal(out, []byte("new\n")) {
 				t.Errorf("the key k is %q (%v), want new", out, err)
