@@ -14,7 +14,6 @@ FORMATIONS ?= 20
 LOCKS_TIME ?= 2m
 HOURS ?= 8
 OPERATIONS ?= 60000
-BENCH ?= -stores concord,hashicorp,etcd -members 1 -writers 1024 -rounds 3 -duration 2s
 KEYS  ?= 1000000
 
 include $(sort $(wildcard tools/make/*.mk))
