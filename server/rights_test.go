@@ -17,7 +17,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/api/annotations"
-	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
@@ -26,15 +25,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
-	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/combined"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
@@ -315,7 +313,7 @@ func (f *rightsCluster) callWith(p *memberServer, r *row, token string, change f
 	change(req)
 	stream, err := p.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, r.method)
 	if err == nil && r.inner != "" {
-		return rejectionIn(status.Convert(callCombined(stream, r.inner, req)).Message())
+		return rejectionIn(status.Convert(combined.Call(stream, r.inner, req)).Message())
 	}
 	if err == nil {
 		if err = stream.SendMsg(req); errors.Is(err, io.EOF) {
@@ -333,26 +331,6 @@ func (f *rightsCluster) callWith(p *memberServer, r *row, token string, change f
 		text += resp.Get(reason).String()
 	}
 	return rejectionIn(text)
-}
-
-// callCombined sends one call on a stream for combined calls, and returns its error.
-func callCombined(stream grpc.ClientStream, method string, request proto.Message) error {
-	data, err := proto.Marshal(request)
-	if err != nil {
-		return err
-	}
-	_ = stream.SendMsg(extension.Batch(nil).Append(extension.Item{Kind: extension.CombinedKinds[method], Data: data}).Message())
-	message := new(emptypb.Empty)
-	err = stream.RecvMsg(message) // also returns the error of SendMsg
-	batch := extension.Batch(message.ProtoReflect().GetUnknown())
-	for result := range batch.Items() {
-		if result.Kind == extension.KindStatus {
-			var failure spb.Status
-			err = proto.Unmarshal(result.Data, &failure)
-			return cmp.Or(err, status.ErrorProto(&failure))
-		}
-	}
-	return err
 }
 
 // rejectionIn returns the known error text that text contains, or "".

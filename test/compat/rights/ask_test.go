@@ -31,13 +31,17 @@ func descriptor(method string) (protoreflect.MethodDescriptor, error) {
 	return d.(protoreflect.MethodDescriptor), nil
 }
 
-// callAll makes a gRPC call. It returns "yes" if the call succeeds, otherwise the error.
-func callGRPC(ctx context.Context, conn *grpc.ClientConn, c *call, token string) string {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	if token != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
+func withToken(ctx context.Context, token string) context.Context {
+	if token == "" {
+		return ctx
 	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
+}
+
+// callGRPC makes a gRPC call. It returns "yes" if the call succeeds, otherwise the error.
+func callGRPC(ctx context.Context, conn *grpc.ClientConn, c *call, token string) string {
+	ctx, cancel := context.WithTimeout(withToken(ctx, token), patience)
+	defer cancel()
 	d, err := descriptor(c.method)
 	if err != nil {
 		return err.Error()
@@ -55,6 +59,10 @@ func callGRPC(ctx context.Context, conn *grpc.ClientConn, c *call, token string)
 	if w, ok := answer.(*pb.WatchResponse); ok && w.Canceled {
 		return "canceled: " + w.CancelReason
 	}
+	return resultOf(err)
+}
+
+func resultOf(err error) string {
 	if err != nil {
 		s := status.Convert(err)
 		return fmt.Sprintf("%v: %s", s.Code(), s.Message())

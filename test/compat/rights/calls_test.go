@@ -183,6 +183,9 @@ func wantComplete(t *testing.T, served []string) {
 	asked := map[string]bool{}
 	for _, c := range append(calls(), destructiveCalls()...) {
 		asked[c.method] = true
+		for _, stream := range streamsOf(c.method) {
+			asked[stream] = true
+		}
 	}
 	for _, method := range served {
 		if !asked[method] {

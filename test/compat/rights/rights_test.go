@@ -226,6 +226,13 @@ func (w *world) callAll(ctx context.Context, member int, list []call, let func(*
 			c := &list[i]
 			name := strings.TrimSpace(fmt.Sprintf("%s: %s %s", who.name, c.method, c.variant))
 			all[name] = callGRPC(ctx, w.conn(member, who.certificate), c, who.token)
+			for _, stream := range streamsOf(c.method) {
+				result := all[name] // etcd has no such streams, so its result of the plain call is the expected one
+				if w.Server == processes.Concord {
+					result = callOnStream(ctx, w.conn(member, who.certificate), stream, c, who.token)
+				}
+				all[name+" on "+stream] = result
+			}
 			for _, path := range routes(c.method) {
 				all[name+" by "+path] = callHTTP(ctx, w.http(who.certificate), w.Endpoints()[member]+path, c, who.token)
 			}
@@ -322,6 +329,7 @@ func TestRights(t *testing.T) {
 				}
 				maps.Copy(want, nobody)
 				want.expectTokenAtGateway()
+				t.Parallel() // The rest mostly waits, because Concord delays each wrong password by up to two seconds.
 				w := newWorld(t, programs, processes.Config{Server: processes.Concord, Members: 3, Security: security}, tokens)
 				wantComplete(t, w.served(ctx))
 				each := func(when string) {
