@@ -119,7 +119,11 @@ func (l *Log) beginWrite(size, spare int64) error {
 	sectors := (size+fixed)/payloadSize + 2
 	seg, sector := l.current, l.current.used.Load()
 	if sector+sectors+spare > seg.sectors() || l.isDamaged(seg) {
-		next, err := preparer.take(sectors + spare)
+		take := preparer.take
+		if l.isDamaged(seg) { // whatever has damaged this file may have damaged the next one too
+			take = preparer.takeIntact
+		}
+		next, err := take(sectors + spare)
 		if vfs.IsNoSpace(err) {
 			return fmt.Errorf("%w: %w", ErrNoSpace, err)
 		}

@@ -61,17 +61,12 @@ func (l *Log) AbandonDeleted(dir string) bool {
 	if !errors.Is(l.findCurrent(dir), fs.ErrNotExist) {
 		return false
 	}
-	l.markAllDamaged()
-	return true
-}
-
-// markAllDamaged makes the log treat all segments as damaged, including those that are prepared for later writes. Whatever has
-// destroyed the current segment may have destroyed them too, and a repair must not continue in such a file.
-func (l *Log) markAllDamaged() {
 	p := l.preparer.Load()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// Include the preallocated segments, because they were probably deleted too.
 	l.markDamaged(p.nextNumber - 1)
+	return true
 }
 
 // markDamaged makes the log treat all segments up to this number as damaged.
@@ -85,8 +80,7 @@ func (l *Log) markDamaged(number uint64) {
 //
 // Check copies the sectors that it reads to w. The writer can block to slow down the check, or return an error to abort it.
 func (l *Log) Check(dir string, w io.Writer) error {
-	segments := l.inUse()
-	for i, seg := range slices.Backward(segments) {
+	for _, seg := range slices.Backward(l.inUse()) {
 		path := segmentPath(dir, seg.header.number)
 		err := l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
@@ -101,13 +95,8 @@ func (l *Log) Check(dir string, w io.Writer) error {
 			err = &CorruptError{File: path, Reason: err.Error()}
 		}
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
-			// [Log.Damaged] stays true until TruncateBefore has removed the marked segments.
-			isCurrent := i == len(segments)-1
-			if isCurrent {
-				l.markAllDamaged()
-			} else {
-				l.markDamaged(seg.header.number)
-			}
+			// Send later writes to an intact segment. [Log.Damaged] stays true until TruncateBefore removes the damaged one.
+			l.markDamaged(seg.header.number)
 		}
 		return err
 	}
@@ -115,7 +104,7 @@ func (l *Log) Check(dir string, w io.Writer) error {
 }
 
 // Overwritten reports whether the current segment file has lost recent writes, for example because someone has copied an old file over
-// it. If so, it marks all segments as damaged; see [Log.Check].
+// it. If so, it marks the segment as damaged; see [Log.Check].
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {
@@ -130,7 +119,7 @@ func (l *Log) Overwritten(dir string) bool {
 		end := min(first+sampleSectors, newest) + 1
 		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), end, io.Discard)
 		if _, damaged := errors.AsType[*CorruptError](err); damaged && slices.Contains(l.inUse(), seg) {
-			l.markAllDamaged()
+			l.markDamaged(seg.header.number)
 			return true
 		}
 	}

@@ -1,38 +1,84 @@
 package wal
 
 import (
-	"io"
+	"bytes"
+	"errors"
+	"os"
 	"sync"
 	"testing"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// Another program has overwritten all segments. The repair must not continue in the prepared one.
+func overwrite(t *testing.T, fs *vfs.Mem, name string) {
+	t.Helper()
+	f, err := fs.OpenFile(name, os.O_RDWR)
+	must(t, err)
+	_, err = f.WriteAt(bytes.Repeat([]byte{7}, 4096), 0)
+	must(t, errors.Join(err, f.Close()))
+}
+
+// Another program has overwritten files of the log. The repair must succeed without free disk space.
 func TestRepairAvoidsOverwrittenPreparedSegment(t *testing.T) {
-	for name, findsDamage := range map[string]func(*Log) bool{
-		"Overwritten": func(l *Log) bool { return l.Overwritten("wal") },
-		"Check":       func(l *Log) bool { return l.Check("wal", io.Discard) != nil },
+	for name, test := range map[string]struct {
+		reserve  int64
+		segments uint64 // that are in use
+		alsoHit  string
+	}{
+		"only the current segment": {reserve: -1, segments: 1},
+		"the prepared segment":     {reserve: -1, segments: 1, alsoHit: segmentPath("wal", 2)},
+		"the reserve":              {segments: 2, alsoHit: "wal/" + reserveName},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := &vfs.Mem{}
-			l := mustOpen(t, fs, smallSegments)
+			l := mustOpen(t, fs, Options{SegmentSize: 64 << 10, Synchronous: true, Reserve: test.reserve})
 			appendEach(t, l, 3, 100)
-			for _, number := range []uint64{1, 2} {
-				must(t, fs.Flip(segmentPath("wal", number), 20, 1))
+			fs.Resize(fs.Used())
+			for l.current.header.number < test.segments {
+				appendEach(t, l, 1, 1000)
 			}
-			if !findsDamage(l) {
+			overwrite(t, fs, l.current.path)
+			if test.alsoHit != "" {
+				overwrite(t, fs, test.alsoHit)
+			}
+			if !l.Overwritten("wal") {
 				t.Fatal("the damage was not found")
 			}
-			must(t, l.Append(Batch{Snapshot: Position{Index: 3, Term: 1}}))
-			must(t, l.TruncateBefore(4))
+			last := l.LastIndex()
+			must(t, l.Append(Batch{Snapshot: Position{Index: last, Term: 1}}))
+			must(t, l.TruncateBefore(last+1))
 			if l.Damaged() {
 				t.Error("the log is still damaged after its repair")
 			}
 			must(t, l.Close())
-			wantIntact(t, fs, 3)
+			wantIntact(t, fs, last)
 		})
 	}
+}
+
+func TestCloseRestoresPreparedSegment(t *testing.T) {
+	fs := &vfs.Mem{}
+	l := mustOpen(t, fs, smallSegments)
+	appendEach(t, l, 3, 100)
+	overwrite(t, fs, segmentPath("wal", 2))
+	must(t, l.preparer.Load().ready[0].file.Truncate(1000))
+	must(t, l.Close())
+	wantIntact(t, fs, 3)
+}
+
+// Two processes share the files, for example after a copy with hard links.
+func TestCloseKeepsWritesOfAnotherProcess(t *testing.T) {
+	fs := &vfs.Mem{}
+	idle := mustOpen(t, fs, smallSegments)
+	appendEach(t, idle, 3, 100)
+	active := mustOpen(t, fs, smallSegments)
+	for active.current.header.number < 2 {
+		appendEach(t, active, 1, 100)
+	}
+	last := active.LastIndex()
+	must(t, idle.Close())
+	must(t, active.Close())
+	wantIntact(t, fs, last)
 }
 
 // The log reopens itself after a full disk, while the metrics read its size. Only the race detector can see a missing lock.

@@ -373,14 +373,31 @@ func (p *preparer) take(sectors int64) (*segment, error) {
 	p.cond.Broadcast()
 	if size := (sectors + 1) * sectorSize; seg.size < size {
 		if err := seg.file.Allocate(0, size); err != nil {
-			p.mu.Lock()
-			p.ready = append([]*segment{seg}, p.ready...)
-			p.mu.Unlock()
+			p.putBack(seg)
 			return nil, err
 		}
 		seg.size = size // the next sync of the segment makes the new size durable
 	}
 	return seg, nil
+}
+
+// takeIntact is like take, but also repairs the segment's file if another program has changed it.
+func (p *preparer) takeIntact(sectors int64) (*segment, error) {
+	seg, err := p.take(sectors)
+	if err != nil {
+		return nil, err
+	}
+	if err := seg.restoreUnused(); err != nil {
+		p.putBack(seg)
+		return nil, err
+	}
+	return seg, nil
+}
+
+func (p *preparer) putBack(seg *segment) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ready = append([]*segment{seg}, p.ready...)
 }
 
 func (p *preparer) popReady() *segment {
@@ -523,6 +540,10 @@ func (p *preparer) close() error {
 	p.ready = nil
 	p.obsolete = nil
 	p.mu.Unlock()
+	// The next Open also reads the prepared segments, and would fail if one of them is damaged.
+	for _, seg := range ready {
+		_ = seg.restoreUnused() // if the file stays damaged, Open reports it
+	}
 	// Obsolete segments can normally be left for the next Open to remove. But a damaged one would make Open fail, so in that case
 	// remove them now.
 	if slices.ContainsFunc(obsolete, func(seg *segment) bool { return seg.suspect }) {
