@@ -55,7 +55,7 @@ func TestSeaweedFS(t *testing.T) {
 			for o := range admin.ListObjectsIter(ctx, fakes3.Bucket, minio.ListObjectsOptions{Prefix: "prod2/", Recursive: true}) {
 				names = append(names, o.Key)
 			}
-			if len(names) == 2 { // a backup and its checksum
+			if len(names) == 3 && strings.Contains(names[2], "/storage/") { // a backup, its checksum and the marker of the storage
 				seen[names[0]] = true
 			}
 			if len(seen) < 3 {
