@@ -133,7 +133,7 @@ func (u usage) since(before usage) usage {
 	return usage{cpu: u.cpu - before.cpu, switches: u.switches - before.switches}
 }
 
-// per divides u by the number of operations. It leaves the rate and the latencies of the result empty.
+// per returns the CPU time and the number of context switches per operation.
 func (u usage) per(operations float64) result {
 	return result{cpu: u.cpu.Seconds() * 1e6 / operations, switches: float64(u.switches) / operations}
 }

@@ -67,8 +67,7 @@ func get(ctx context.Context, c *clientv3.Client, key, value string) error {
 
 func keyOf(n int) string { return fmt.Sprintf("%08d", n) }
 
-// etcdClient returns a benchmark in which the given number of goroutines repeat a call with etcd's Go client. They use at most one
-// connection per member. If there is only one goroutine, it connects to the leader.
+// etcdClient returns a benchmark in which the given number of goroutines repeat a call with etcd's Go client.
 func (s *settings) etcdClient(do call, callers int) measureRound {
 	return func(ctx context.Context, c *servers) (result, error) {
 		if err := fill(ctx, c); err != nil {
@@ -87,8 +86,8 @@ func (s *settings) etcdClient(do call, callers int) measureRound {
 	}
 }
 
-// ownClient returns a benchmark in which 1,000 goroutines use the Go client of the measured store. On Concord, they repeat the operation
-// op of 'concord bench'. On etcd, they repeat onEtcd.
+// ownClient returns a benchmark that calls each store through that store's own Go client. The argument op names the operation for
+// Concord, and onEtcd is the equivalent call for etcd.
 func (s *settings) ownClient(op string, onEtcd call) measureRound {
 	const callers = 1000
 	return func(ctx context.Context, c *servers) (result, error) {

@@ -82,10 +82,11 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 	return err
 }
 
-// compareStores runs the benchmark r on one new cluster per store, and prints the results. It starts the clusters recursively; the
-// argument clusters holds those already running. Clusters are not reused between benchmarks, because a faster store would then begin
-// with more data.
+// compareStores runs one benchmark against each store, and prints the results. The argument "clusters" is for recursive calls; pass
+// nil.
 func (s *settings) compareStores(ctx context.Context, r releaseRow, members int, clusters []*servers) error {
+	// Start a new cluster for each store. If benchmarks shared their clusters, a faster store would begin the next benchmark with more
+	// data.
 	if len(clusters) < len(r.stores) {
 		return s.withCluster(ctx, r.stores[len(clusters)], members, func(ctx context.Context, c *servers) error {
 			return s.compareStores(ctx, r, members, append(clusters, c))

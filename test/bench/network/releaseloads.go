@@ -47,8 +47,8 @@ func (s *settings) etcdTool(operations float64, args string) measureRound {
 	}
 }
 
-// benchCommand runs 'concord bench' with the same binary as the members, so that each version uses its own Go client.
-// The command uses as many keys as callers.
+// benchCommand returns a benchmark that runs 'concord bench'. It uses the members' binary, so that the client and the servers have the
+// same version.
 func (s *settings) benchCommand(op string, callers int) measureRound {
 	return func(ctx context.Context, c *servers) (result, error) {
 		args := fmt.Sprintf("bench %s --clients %d --keys %d --connections %d --duration %v -o json",

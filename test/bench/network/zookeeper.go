@@ -25,7 +25,7 @@ const (
 //go:embed Puts.java
 var putsSource []byte
 
-// compareWithZooKeeper compares the puts of one caller per member. Each store uses its own client.
+// compareWithZooKeeper compares the put rates of Concord and ZooKeeper. It runs as many concurrent writers as there are members.
 func (s *settings) compareWithZooKeeper(ctx context.Context, concord *servers) error {
 	zooKeeper, err := cluster.New(cluster.Config{Program: "java", Dir: s.dir, Size: len(concord.Members)})
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package servers starts clusters of etcd and Concord in the test process, on loopback
-// and free ports, with etcd's limits on requests. The clusters stop at the end of the
-// test. Data is stored in memory if the system has a file system in memory, because
-// these tests do not test disks.
+// Package servers runs etcd and Concord clusters inside the test process, until the test ends. Both listen on loopback and use etcd's
+// request limits.
+//
+// The data is stored on a RAM disk if one is available, because these tests do not test disks.
 package servers

@@ -17,8 +17,7 @@ func Build(ctx context.Context, module, pkg, file string, flags ...string) error
 	if err != nil {
 		return err
 	}
-	// Copy the cached executable to the output file first, to save the time for linking. The go command does not cache executables,
-	// but it skips the linker if the output file already has the right build ID.
+	// Copy the cached executable to the output path to save time: 'go build' skips linking if its output file is already up to date.
 	_ = copyProgram(cached, file)
 	if err := goBuild(ctx, module, pkg, file, flags...); err != nil {
 		return err
@@ -84,15 +83,15 @@ func cachePath(name string, flags ...string) (string, error) {
 	return filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, name, flags)))), os.MkdirAll(dir, 0o755)
 }
 
-// copyProgram copies an executable file, and replaces the destination atomically because tests run in parallel. It runs the
-// command cp instead of writing the file itself. Otherwise a child process that another goroutine starts could inherit the
-// open file descriptor, and executing the copy would fail with ETXTBSY.
+// copyProgram copies an executable file. It replaces the destination atomically, because tests run in parallel.
 func copyProgram(from, to string) error {
 	dir, err := os.MkdirTemp(filepath.Dir(to), "copy-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+	// Let cp write the copy. If this process opened the file for writing, a child process could inherit the descriptor, and running the
+	// copy would fail with ETXTBSY.
 	if _, err := Run("cp", from, dir); err != nil {
 		return err
 	}

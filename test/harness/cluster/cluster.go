@@ -22,8 +22,7 @@ type Config struct {
 	Size    int      // number of members
 	Flags   []string // additional flags of 'concord serve'
 
-	// Network has one host for each member, which uses the ports 2379 and 2380 there.
-	// If it is nil, the members use reserved loopback addresses.
+	// Network provides a simulated host for each member. If it is nil, the members listen on loopback addresses.
 	Network *Network
 	// Proxy connects the members through a [Proxy], which [Cluster.Cut] needs.
 	// The members must then use no TLS among themselves.
@@ -48,8 +47,8 @@ type Cluster struct {
 	releases []func() // end the reservations of the addresses
 }
 
-// New lays out the members n1, n2 and so on, but does not start them. They find each other with
-// --peers. For another command line, replace their Args. The caller must call Close.
+// New configures a cluster with the members n1, n2 and so on, but does not start them. The caller may change each member's Args before
+// the start, and must call Close.
 func New(config Config) (_ *Cluster, err error) {
 	config.Timeout = cmp.Or(config.Timeout, startTimeout)
 	c := &Cluster{config: config}
@@ -74,7 +73,8 @@ func New(config Config) (_ *Cluster, err error) {
 	return c, nil
 }
 
-// Add lays out one more member. The caller sets its Args and starts it. A cluster with a proxy cannot grow.
+// Add assigns a name, paths and addresses to a new member. The caller must set the member's Args and start it. Do not call Add on a
+// cluster that uses a [Proxy].
 func (c *Cluster) Add() (_ *Member, err error) {
 	i := len(c.Members)
 	m := &Member{Name: fmt.Sprint("n", i+1), Program: c.config.Program}
@@ -136,7 +136,7 @@ func (c *Cluster) Peers() string {
 	return strings.Join(peers, ",")
 }
 
-// EtcdArgs returns the flags with which etcd or 'concord etcd' runs m. Each scheme is a word such as http.
+// EtcdArgs returns the etcd command-line flags for a member. The last two arguments are URL schemes, such as "http".
 func (c *Cluster) EtcdArgs(m *Member, clientScheme, peerScheme string) []string {
 	clientURL := clientScheme + "://" + m.ClientAddr
 	peerURL := peerScheme + "://" + m.PeerAddr

@@ -38,7 +38,8 @@ type entry struct {
 
 const (
 	noMember = -1
-	// TheClient is the argument of [Proxy.Cut] that isolates the client of [NewClientProxy].
+	// TheClient can be passed to [Proxy.Cut] instead of a member index, to disconnect the client. The proxy must come from
+	// [NewClientProxy].
 	TheClient = -2
 )
 
@@ -97,8 +98,8 @@ type route struct {
 	to     int
 }
 
-// isCut reports whether the proxy currently blocks one direction of a connection. The direction is from the dialing member to the
-// listening member, or the reverse if "back" is true.
+// isCut reports whether the proxy currently blocks data from the member that opened a connection. If the argument "back" is true, it
+// checks the opposite direction.
 func (p *Proxy) isCut(r route, back bool) bool {
 	if p.isolated == noMember {
 		return false

@@ -34,9 +34,7 @@ func BuildFor(tb testing.TB, name, module, pkg string, flags ...string) string {
 	return program
 }
 
-// StartFor starts a process that runs until the end of the test, unless the test stops it earlier.
-// The test fails if the process ends with an error that the test has not received from a method of
-// Process. If the test fails, StartFor logs the end of the output.
+// StartFor starts a process and stops it at the end of the test. If the test fails, it logs the end of the process's output.
 func StartFor(tb testing.TB, cmd *exec.Cmd) *Process {
 	tb.Helper()
 	p, err := Start(cmd, "")
@@ -44,6 +42,7 @@ func StartFor(tb testing.TB, cmd *exec.Cmd) *Process {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
+		// A test that has waited for the process has already received its exit status.
 		if !p.awaited.Load() {
 			if err := p.Terminate(); err != nil {
 				tb.Errorf("%s: %v", cmd, err)

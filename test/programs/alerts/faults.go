@@ -18,14 +18,15 @@ type fault struct {
 	description  string
 	inject, heal func(context.Context) error
 	alerts       []alert
-	// readyzOf is the member whose page /readyz?verbose is checked, or nil if no member runs. The page must contain the text in the
-	// field readyz. The expected HTTP status is 200, or an error if the text starts with "[-]", which marks a failed check.
+	// readyzOf is the member whose page /readyz?verbose is checked, or nil if no member runs.
 	readyzOf *cluster.Member
-	readyz   string
-	// statusOf is the member against which the test runs 'concord cluster status' and 'concord top'. Their output must contain the text
-	// in the field status.
+	// readyz is a text that /readyz?verbose must contain. If the text starts with "[-]" (a failed check), the test expects an HTTP
+	// error instead of 200.
+	readyz string
+	// statusOf is the member against which the test runs 'concord cluster status' and 'concord top'.
 	statusOf *cluster.Member
-	status   string
+	// status is a text that 'concord cluster status' and 'concord top' must print.
+	status string
 }
 
 // alert identifies an expected alert by its name and some of its labels.

@@ -183,9 +183,8 @@ func (r *round) formWithFaults(ctx context.Context) (time.Duration, error) {
 	return time.Since(end).Round(time.Millisecond), err
 }
 
-// formByJoining starts one member and writes to it as soon as possible, while it starts the
-// other members at random times. It returns the time from the last start until all members
-// serve requests.
+// formByJoining forms a cluster by starting its members at random times. It returns the time from the start of the last member until
+// all members serve requests.
 func (r *round) formByJoining(ctx context.Context) (time.Duration, error) {
 	order := r.rng.Perm(r.processes)
 	written := make(chan error, 1)
@@ -196,6 +195,7 @@ func (r *round) formByJoining(ctx context.Context) (time.Duration, error) {
 			return 0, err
 		}
 		if n == 0 {
+			// Write to the first member while the other members are still starting.
 			go func() { written <- r.put(ctx, i, "early") }()
 		}
 		r.faults += fmt.Sprintf(" n%d %v", i+1, time.Since(begin).Round(time.Millisecond))

@@ -207,7 +207,7 @@ func (p *page) Close() { _ = p.server.Close() }
 
 func (p *page) origin() string { return "http://" + p.listener.Addr().String() }
 
-// show builds the test's web page, which opens event streams to the given endpoints. The page's last stream begins at endpoints[first].
+// show builds the test's web page, which opens event streams to the given endpoints.
 func (p *page) show(endpoints []string, first int) {
 	var members []string
 	for _, e := range endpoints {
@@ -216,6 +216,8 @@ func (p *page) show(endpoints []string, first int) {
 	list, _ := json.Marshal(members) // possible for all strings
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// One event stream of the page moves to the next member after each error. START is the index of the member that this stream tries
+	// first.
 	p.text = strings.NewReplacer("MEMBERS", string(list), "START", fmt.Sprint(first)).Replace(pageText)
 }
 

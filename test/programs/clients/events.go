@@ -57,9 +57,8 @@ func (all events) checkCounter(final string) error {
 	return all.atLeast(counted, "saw")
 }
 
-// checkLock checks that no two clients have held the lock at once. A client repeatedly verifies its lock, and then prints "holds".
-// After a new client has taken the lock, the old holder may print this once more, because it may have been suspended just before the
-// print. If it prints twice, it has verified a lost lock, which is an error.
+// checkLock checks that no two clients have held the lock at once. It uses the "holds" lines, which a client prints each time it has
+// verified its lock.
 func (all events) checkLock() error {
 	newest, holder, late := 0, "", map[event]bool{}
 	for _, e := range all {
@@ -71,6 +70,8 @@ func (all events) checkLock() error {
 		case late[e] || token == newest && e.client != holder:
 			return fmt.Errorf("%s with the token %d and %s with the token %d have held the lock together", e.client, token, holder, newest)
 		case token < newest:
+			// Allow one late "holds" line from a former lock holder. The client may have been suspended between verifying its lock and
+			// printing the line.
 			late[e] = true
 		}
 	}

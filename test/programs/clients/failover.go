@@ -61,13 +61,13 @@ func (s *scenario) writeHosts(ips []string) error {
 	return os.WriteFile(s.path("hosts"), []byte("127.0.0.1 localhost\n"+strings.Join(ips, end)+end), 0o600)
 }
 
-// failOver injects a series of faults, and checks that all clients continue after each. Each of the first three faults hits the
-// member that the clients use at that time.
+// failOver injects several faults in turn, and checks that all clients keep working after each one.
 func (s *scenario) failOver(ctx context.Context) error {
 	for _, row := range []struct {
 		name   string
 		inject func() error
 	}{
+		// The clients fail over from member to member, so each of the next three faults hits the member that they are using.
 		{"a member is paused", func() error { return s.pause(ctx, s.Members[0]) }},
 		{"a member drops packets", func() error { return s.drop(ctx, addresses[1]) }},
 		{"a member has no leader", func() error { return s.disconnect(ctx, s.Members[2]) }},

@@ -101,8 +101,7 @@ func (t *test) put(ctx context.Context) error {
 	return err
 }
 
-// writeUntilFull writes until the member rejects a put because the disk is full, but at most 1000 times. The disk may never fill up,
-// because the function also compacts the history regularly.
+// writeUntilFull writes until the disk is full, but at most 1000 times. It is not an error if the disk never fills up.
 func (t *test) writeUntilFull(ctx context.Context) error {
 	for range 1000 {
 		err := t.put(ctx)
@@ -130,10 +129,9 @@ func (t *test) compact(ctx context.Context) error {
 	return err
 }
 
-// checkDiskUse returns an error if the data directory is larger than docs/reference/limits.md permits. The
-// computed limit allows for 100 old values, because the test compacts the history after every 100
-// writes.
+// checkDiskUse returns an error if the data directory is larger than docs/reference/limits.md permits.
 func (t *test) checkDiskUse() error {
+	// The size limit allows for 100 old values, because the test compacts after every 100 writes.
 	const limit = 3*(keys+100)*valueSize + 256<<20 + diskSize/10
 	used, err := diskUse(filepath.Join(t.dir, "data"))
 	if err == nil && used > limit {
@@ -175,11 +173,11 @@ func (t *test) checkData(ctx context.Context) error {
 	return nil
 }
 
-// checkHistory checks that the member has resumed recording its history. Each revision must be either recorded or reported as missing.
-//
-// The member records history only if enough disk space remains for its next snapshot. checkHistory therefore compacts first, to make
-// that snapshot smaller.
+// checkHistory checks that the member has resumed recording its history of changes. Each revision must be either recorded or reported
+// as missing.
 func (t *test) checkHistory(ctx context.Context) error {
+	// Compact to make the next snapshot smaller. The member records its history of changes only while the disk has room for that
+	// snapshot.
 	if err := t.compact(ctx); err != nil {
 		return err
 	}

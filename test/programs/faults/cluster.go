@@ -66,10 +66,10 @@ func (c *testCluster) inject(ctx context.Context, m *cluster.Member, kind string
 	case isCut(kind):
 		return c.Cut(ctx, m, cutDirections[kind])
 	case kind == powerCut:
-		// Stop the process before the file system is shut down. Otherwise, ext4 could lose data and
-		// still report a successful sync to the process, which a real power cut cannot cause. ext4
-		// did this in 21 of 300 shutdowns, for files whose blocks were allocated but not yet
-		// written.
+		// Suspend the member before shutting down its file system. During the shutdown, ext4 can report a successful sync for data that
+		// it loses, which cannot happen in a real power cut.
+		//
+		// This ext4 behavior was seen in 21 of 300 shutdowns, with preallocated files.
 		if err := errors.Join(m.Pause(), cutPower(c.disks[m])); err != nil {
 			return err
 		}

@@ -42,9 +42,8 @@ func isSilent(kind string) bool { return kind == pauseLeader || isCut(kind) }
 // timeout. It is long enough for the election of a new leader.
 const silentDuration = 3
 
-// maxSilentOutage is the longest expected time without a successful write after a member was paused
-// or disconnected. It is counted in halves of the election timeout, so 5 means 2.5 election
-// timeouts. The test prints each outage that is longer.
+// maxSilentOutage is how long writes are expected to fail, at most, after a member is paused or disconnected. Its unit is half an
+// election timeout.
 const maxSilentOutage = 5
 
 // injectFault injects a fault under load. It waits until writes succeed and all members are

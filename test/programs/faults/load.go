@@ -22,9 +22,9 @@ import (
 // short and the linearizability check is fast.
 const keysPerRound = 200
 
-// The test deliberately cancels one in interruptEvery client calls, on average. It cancels such a call at most maxInterruptDelay after
-// its start.
+// These constants control how often, and how soon, the test deliberately cancels a client call.
 const (
+	// interruptEvery is the average number of client calls per canceled call.
 	interruptEvery    = 20
 	maxInterruptDelay = 2 * time.Millisecond
 )
@@ -152,7 +152,7 @@ func (l *load) counts() (acked, unknown, interrupted int) {
 	return len(l.acks), l.unknown, l.interrupted
 }
 
-// waitForWrite waits until the most recent acknowledgement of a write is no older than the given time.
+// waitForWrite waits until a write has been acknowledged since the given time.
 func (l *load) waitForWrite(ctx context.Context, after time.Time) error {
 	return cluster.Retry(ctx, timeout, func(context.Context) error {
 		if err := l.failed.Load(); err != nil {

@@ -42,13 +42,13 @@ func cutPower(d *cluster.Disk) error {
 	return nil
 }
 
-// restorePower mounts the file system again, which replays its journal. The file system returns I/O
-// errors as long as another mount namespace still uses the old mount. Each "ip netns exec" creates
-// such a namespace for a short time, so restorePower retries.
+// restorePower mounts the file system again after a simulated power cut, which replays its journal.
 func restorePower(d *cluster.Disk) error {
 	var other error
 	err := cluster.Retry(context.Background(), time.Minute, func(context.Context) error {
 		other = errors.Join(d.Mount(), checkWritable(d.Dir))
+		// Retry on EIO, which means that another mount namespace still uses the old mount. Each "ip netns exec" briefly creates a mount
+		// namespace.
 		if errors.Is(other, unix.EIO) {
 			return other
 		}

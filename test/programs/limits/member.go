@@ -126,9 +126,8 @@ const reconnectTime = 5 * time.Second
 func (m *member) metric(name string) (int, error) {
 	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + m.ClientAddr + "/metrics")
-	// Retry, because the member may close this connection. While the misbehaving clients use all
-	// the memory that the member allows, it can close new connections from their IP address. This
-	// request comes from the same address.
+	// Retry the metrics request, because it comes from the same IP address as the misbehaving clients. A member that is short of memory
+	// may close new connections from that address.
 	for start := time.Now(); err != nil && time.Since(start) < reconnectTime; {
 		time.Sleep(reconnectTime / 50)
 		resp, err = client.Get("http://" + m.ClientAddr + "/metrics")

@@ -10,8 +10,7 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// readServices reads a service with 2 MiB of metadata. Then it opens event streams for this service, and does not read
-// them. Each stream has another query, so that the streams cannot share their events.
+// readServices reads a service with 2 MiB of metadata. It then opens watches for this service and never reads their events.
 func (b *badClients) readServices(ctx context.Context) error {
 	tags := make([]string, 10)
 	for i := range tags {
@@ -27,6 +26,7 @@ func (b *badClients) readServices(ctx context.Context) error {
 		return err
 	}
 	err := b.sendUnread(b.streams, func(i int) (method, path, body string) {
+		// Give the watches different tag filters, so that the member cannot share one copy of an event among them.
 		return "GET", "/v1/services/web?watch&" + url.Values{"tag": {tags[i%10], tags[i/10%10], tags[i/100%10]}}.Encode(), ""
 	})
 	if err != nil {

@@ -63,9 +63,7 @@ func runWorker(args []string) error {
 	return c.Close()
 }
 
-// use simulates the work of a lock holder: it sends writes with the lock's fencing token. It
-// usually does this for up to one second, but sometimes for longer than the TTL. If the worker
-// loses the lock, the function sends one more write, which the store must reject.
+// use simulates the work of a lock holder. For a random time, it sends writes with the lock's fencing token.
 func use(l *coord.Lock, c *client.Client, name string, ttl time.Duration) {
 	print := func(what string) { fmt.Println(what, name, int64(l.Token()), time.Now().UnixNano()) }
 	write := func(ctx context.Context) error {
@@ -91,6 +89,7 @@ func use(l *coord.Lock, c *client.Client, name string, ttl time.Duration) {
 		}
 	}
 	print(holdEnd)
+	// The worker has lost its lock. Send one more write, which the store must reject.
 	ctx, cancel := context.WithTimeout(context.Background(), 2*ttl)
 	defer cancel()
 	_ = write(ctx) // the test checks whether the store accepted it

@@ -16,8 +16,7 @@ var (
 	lineEnd = regexp.MustCompile(`\r+\n`)
 	// controls matches terminal escape sequences, such as colours, and text that is overwritten after a carriage return.
 	controls = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r`)
-	// ids matches IDs, keys and fingerprints. They are replaced before the other varying parts of the output, because their start can look
-	// like a number.
+	// ids matches IDs, cryptographic keys and fingerprints in a command's output.
 	ids = regexp.MustCompile(`\b([0-9a-f]{8,}|[A-Z2-7]{26}|age1\w+|[0-9A-F:]{95})\b`)
 	// varying matches the parts of a command's output that differ between two runs, such as times, sizes and revisions.
 	varying = regexp.MustCompile(strings.Join([]string{
@@ -58,6 +57,7 @@ func matches(shown, got []string) bool {
 
 func normalized(lines []string) (out []string) {
 	for _, line := range lines {
+		// Replace IDs first, because the start of an ID could be mistaken for a number.
 		line = varying.ReplaceAllString(ids.ReplaceAllString(strings.ToValidUTF8(line, "?"), " * "), " * ")
 		out = append(out, strings.Join(strings.Fields(line), " ")+"\n")
 	}

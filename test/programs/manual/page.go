@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// step is one command shown in a page of the manual, with its output. If the field "command" is empty, the step is more output from the
-// most recent command that is still running.
+// step is one command shown in a page of the manual, with its output.
 type step struct {
 	line    int    // of the command, counted from 1
 	machine string // "" for the machine of the reader
+	// command is empty if the page only shows more output from the most recent command that is still running.
 	command string
 	repeat  bool // until it succeeds
 
@@ -63,8 +63,7 @@ func parse(lines []string) (steps []step, err error) {
 	return steps, nil
 }
 
-// parseBlock returns the commands in lines[i:], each with its output. If withOutput is false, the block contains only commands, which need
-// no prompt.
+// parseBlock returns the shell commands in a code block of the manual. The block starts at lines[i].
 func parseBlock(lines []string, i int, withOutput bool) (steps []step) {
 	for i < len(lines) {
 		s := step{line: i + 1, compare: withOutput}
@@ -72,6 +71,7 @@ func parseBlock(lines []string, i int, withOutput bool) (steps []step) {
 			s.machine, s.command = m[1], m[2]
 			i++
 		} else if !withOutput {
+			// In a code block that shows no output, commands need no shell prompt.
 			s.command = lines[i]
 			i++
 		}

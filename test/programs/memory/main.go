@@ -156,7 +156,7 @@ func (r *run) fill() {
 	}
 }
 
-// list tests large range reads, six at a time. A read of 64 MiB must succeed. The member may refuse the larger reads.
+// list sends concurrent range reads of increasing size to the leader. The leader may refuse only reads of more than 64 MiB.
 func (r *run) list() {
 	for _, mib := range []int{64, 90, 180, 1024} {
 		count, errs := int64(mib<<20/(len(r.value)+140)), make([]error, 6)
@@ -174,12 +174,13 @@ func (r *run) list() {
 	}
 }
 
-// replace is a test step that logs the leader's peak memory use when writes follow deletions. It deletes every eighth key, which
-// fragments the memory without freeing a whole page. It then writes so much data that the learner needs a snapshot to catch up.
+// replace deletes some keys, writes large values, and logs the leader's peak memory use.
 func (r *run) replace() {
+	// Deleting every eighth key fragments the leader's memory without freeing a whole page.
 	for first := 0; first < r.keys; first += 8000 {
 		check(r.write(kv.OpDelete, first, 1000, 8))
 	}
+	// Write so much data that the learner needs a snapshot to catch up.
 	r.value = make([]byte, 1<<20)
 	for range 1500 {
 		check(cluster.Retry(r.ctx, time.Minute, func(context.Context) error { return r.write(kv.OpPut, 0, 1, 1) }))

@@ -29,9 +29,8 @@ const (
 	etcdAddr    = "127.0.0.1:12379"
 )
 
-// benchCorefile configures two CoreDNS servers, one without a cache and one with a cache. The
-// second server is measured only for information, because it can return a service instance for 30
-// seconds after the instance has stopped.
+// benchCorefile configures two CoreDNS servers, one without a cache and one with a cache. Concord does not have to beat the caching
+// server, whose answers can be 30 seconds out of date.
 const benchCorefile = `concord:1053 {
     etcd {
         endpoint http://` + etcdAddr + `

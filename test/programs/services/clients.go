@@ -119,7 +119,7 @@ func awaitClients(ctx context.Context, event string, running []*instance) error 
 	for i, c := range realClients {
 		group.Go(func() {
 			errs[i] = cluster.Retry(ctx, patience, func(context.Context) error {
-				// Give each attempt its own timeout. With the context of Retry, the last attempt could fail with a timeout error, which
+				// Do not use the context that Retry passes in. That context can expire during the last attempt, and the timeout error
 				// would hide the real problem.
 				ctx, cancel := context.WithTimeout(ctx, patience)
 				defer cancel()

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// faultInstances is the number of service instances in the test "faults". With this many, the test crashes at most half of them
-	// within 10 s. If more than half crashed, Concord would assume a mass failure and keep them in DNS.
+	// faultInstances is the number of service instances in the fault test. Concord keeps crashed instances in DNS if more than half of
+	// a service fails within 10 s. The number is large enough to avoid this.
 	faultInstances = 12
 	queryInterval  = 5 * time.Millisecond
 )
@@ -74,11 +74,11 @@ func between(rng *rand.Rand, low, high time.Duration) time.Duration {
 	return low + time.Duration(rng.Int64N(int64(high-low)))
 }
 
-// replaceInstances replaces service instances, one at a time, until the given end time. Each round of four replacements tests both stop
-// signals (SIGKILL and SIGTERM) with both ways to register an instance.
+// replaceInstances replaces service instances, one at a time, until the given end time.
 func (t *test) replaceInstances(ctx context.Context, end time.Time, running []*instance) error {
 	rng := rand.New(rand.NewPCG(t.seed, 1))
 	for time.Now().Before(end) {
+		// There are four cases: two signals that stop a service instance, times two ways to register it.
 		for _, kind := range rng.Perm(4) {
 			if err := cluster.Pause(ctx, between(rng, 500*time.Millisecond, time.Second)); err != nil {
 				return err

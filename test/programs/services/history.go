@@ -38,8 +38,8 @@ type fault struct {
 	member int
 	leader bool
 	signal syscall.Signal
-	// These are the time just before the test sent the signal to the member, and the time when it saw a new leader. Both are equal if
-	// the member was a follower.
+	// The field "began" is the time just before the member was sent the signal. The field "elected" is the time at which the test saw a
+	// new leader. For a follower, the two times are equal.
 	began, elected time.Time
 	// The field "resumed" is the time at which the member was restarted or received SIGCONT. The field "current" is the time at which
 	// the member had caught up with the cluster.
@@ -54,10 +54,9 @@ func (f fault) String() string {
 // this period.
 func (f fault) absence() period { return period{f.began, f.current.Add(cleanLimit)} }
 
-// excuses reports whether the fault explains a failed or stale DNS response from the affected
-// member. A restarted member may reject queries until it has caught up, but must not return stale
-// data.
+// excuses reports whether this fault is an acceptable reason for a member's failed or stale DNS response.
 func (f fault) excuses(s sample) bool {
+	// A restarted member may reject DNS queries until it has caught up, but must not return stale data.
 	afterRestart := f.signal != syscall.SIGSTOP && s.from.After(f.resumed)
 	return f.absence().overlaps(s.period) && (s.err != nil || !afterRestart)
 }
@@ -79,15 +78,12 @@ type result struct {
 	// These fields record how long a service instance stayed in DNS after its clean exit or crash. The fields ending in InFault hold
 	// the times measured while a cluster member was failing.
 	cleanExits, crashes, cleanExitsInFault, crashesInFault []time.Duration
-	// The field responses counts the checked responses. The field lagging counts the responses that
-	// contained a stopped instance because the member had not yet caught up after SIGCONT.
+	// The field "responses" counts the checked DNS responses. The field "lagging" counts the stale responses from members that were
+	// catching up after being suspended.
 	responses, lagging int
 }
 
-// check finds DNS responses that violate the guarantees of service discovery. It accepts a stopped
-// instance in a response in two cases, which are intended behavior. First, leases do not expire
-// while there is no leader, so the removal is delayed. Second, a suspended member returns stale
-// data for a short time after SIGCONT.
+// check finds DNS responses that violate the guarantees of service discovery.
 func (h *history) check() (r result) {
 	var current [memberCount][]sample
 	for member, samples := range h.samples {
@@ -95,6 +91,7 @@ func (h *history) check() (r result) {
 			absent := slices.ContainsFunc(h.faults, func(f fault) bool { return f.member == member && f.excuses(s) })
 			switch {
 			case absent && s.err == nil && h.lags(s):
+				// A member that was suspended is allowed to return stale DNS responses for a short time after SIGCONT.
 				r.lagging++
 			case absent:
 			case s.err != nil:
@@ -132,6 +129,7 @@ func (h *history) deadline(in *instance) time.Time {
 	if in.crashed {
 		deadline = in.exited.Add(h.ttl + crashMargin)
 	}
+	// An election extends the deadline for removing the instance, because leases do not expire while there is no leader.
 	for _, f := range h.faults {
 		if election := (period{f.began, f.elected}); election.overlaps(period{in.exited, deadline}) {
 			deadline = deadline.Add(min(f.elected.Sub(f.began), f.elected.Sub(in.exited)))
@@ -169,8 +167,8 @@ func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *r
 			if slices.Contains(s.addrs, in.addr) {
 				if s.from.After(last) {
 					last, removed = s.from, s.to
-					// The next DNS response is the first without the service instance, so it shows when the instance was removed from
-					// DNS. Ignore that response if it came much later, because such a delay is caused by a fault of the member.
+					// Take the removal time from the first DNS response that lacks the instance. Skip a response after a long pause,
+					// because it would measure the member's downtime instead.
 					if i+1 < len(samples) && samples[i+1].from.Sub(s.to) < cleanLimit {
 						removed = samples[i+1].to
 					}

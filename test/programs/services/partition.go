@@ -22,8 +22,8 @@ import (
 // forwarders contains the addresses of dnsmasq, Unbound and CoreDNS.
 var forwarders = []string{"127.0.0.1:5301", "127.0.0.1:5302", "127.0.0.1:" + forwarderPort}
 
-// partition tests DNS resolvers and HAProxy during a network partition. They must prefer the members that can reach a leader. If
-// no member can reach a leader, they must still use the members.
+// partition checks that DNS resolvers and HAProxy avoid a member that is cut off from the leader. It also checks that they keep working
+// when the whole cluster has no leader.
 func (t *test) partition(ctx context.Context) error {
 	var in [2]*instance
 	for i := range in {
@@ -78,7 +78,8 @@ func (t *test) startCoreDNS(members string) error {
 	return err
 }
 
-// All members share one network device, so the firewall recognizes the connections from n1 by the group ID of its process.
+// firstGroup is the Unix group ID of the first member's process. The firewall uses it to recognize that member's connections, because
+// all members share one network device.
 const firstGroup = "4001"
 
 func (t *test) restartWithGroup(ctx context.Context) error {
@@ -89,9 +90,9 @@ func (t *test) restartWithGroup(ctx context.Context) error {
 	return t.Start(ctx)
 }
 
-// cutOff isolates the given members with firewall rules, and waits until they have no leader. It blocks the incoming peer connections
-// of all these members. Outgoing peer connections are blocked only for n1 (member 0), whatever the arguments are.
+// cutOff isolates the given members with firewall rules, and waits until they have no leader.
 func (t *test) cutOff(ctx context.Context, members ...int) error {
+	// The firewall blocks outgoing peer connections only for the member n1, regardless of which members the caller has named.
 	rules := "add table inet cut; add chain inet cut out { type filter hook output priority 0; };" +
 		"add rule inet cut out meta skgid " + firstGroup + " tcp dport " + peerPort + " drop;"
 	for _, i := range members {
@@ -117,8 +118,8 @@ func (t *test) cutOff(ctx context.Context, members ...int) error {
 	return nil
 }
 
-// holdForwarded checks that all DNS forwarders and HAProxy direct clients only to the given service instance. It waits for the first
-// success, and then repeats the check the given number of times.
+// holdForwarded waits until all DNS forwarders and HAProxy direct clients only to the given service instance. It then checks repeatedly
+// that this stays true.
 func holdForwarded(ctx context.Context, want *instance, rounds int, names ...string) error {
 	check := func(ctx context.Context) error {
 		for _, server := range forwarders {

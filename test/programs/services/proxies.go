@@ -16,9 +16,8 @@ import (
 	"strings"
 )
 
-// prometheusConfig configures a single URL for service discovery. Its host name resolves to the
-// addresses of all members. If each member had its own URL, Prometheus would keep the last targets
-// that it received from a stopped member, even after they have become stale.
+// prometheusConfig uses one service discovery URL, whose host name resolves to all members. With one URL per member, Prometheus would
+// keep stale targets from a stopped member.
 const prometheusConfig = `scrape_configs:
   - job_name: web
     scrape_interval: 1s

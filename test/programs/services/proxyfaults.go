@@ -104,8 +104,8 @@ func checkShare(ctx context.Context, url, addr string, share float64) error {
 	return nil
 }
 
-// failNginxCheck tests that nginx.conf is not replaced while nginx's configuration check fails. It temporarily adds an invalid file,
-// and calls register to register a service instance at addr. That address must not appear in nginx.conf.
+// failNginxCheck tests that nginx.conf is not updated while nginx's configuration check fails. The callback must register a new service
+// instance at addr.
 func (t *test) failNginxCheck(ctx context.Context, addr string, register func() error) error {
 	const invalid = "/etc/nginx/conf.d/invalid.conf"
 	if err := errors.Join(os.WriteFile(invalid, []byte("invalid;"), 0o644), register()); err != nil {

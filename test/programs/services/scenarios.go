@@ -113,8 +113,8 @@ func (t *test) massFailure(ctx context.Context) error {
 	)
 }
 
-// retention is a test of how long DNS responses keep the failed instances after most instances of a
-// service have failed at once (a mass failure). The members must remove them after 5 minutes.
+// retention kills most instances of a service at once. It checks that DNS keeps returning the killed instances for 5 minutes, and then
+// drops them.
 func (t *test) retention(ctx context.Context) error {
 	const limit, early = 5 * time.Minute, 10 * time.Second
 	survivors, retained, err := t.startMassFailure(ctx)

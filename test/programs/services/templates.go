@@ -21,8 +21,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// followExample tests the usage example of a template from the directory deploy/. It runs the shell commands in the template's first
-// comment. The last command keeps running, and writes its output to the file name+".log".
+// followExample runs the example shell commands in the first comment of a template file. It leaves the last of these commands running.
 func (t *test) followExample(name, template string) error {
 	text, err := os.ReadFile(template)
 	if err != nil {
@@ -95,9 +94,8 @@ func (t *test) templates(ctx context.Context) error {
 	return runSteps(step{"HAProxy loads a file that changes during a reload", func() error { return changeDuringReload(ctx) }})
 }
 
-// changeDuringReload checks that HAProxy loads a change of its configuration file that is made shortly after a reload. It
-// repeatedly runs the reload command from deploy/haproxy, pauses, changes the file, and reloads again. The pause is longer in
-// each repetition.
+// changeDuringReload checks that HAProxy does not miss a configuration change that is made just after a reload. It tries delays from 0
+// to 95 ms.
 func changeDuringReload(ctx context.Context) error {
 	const file = "/etc/haproxy/haproxy.cfg"
 	example, err := os.ReadFile("deploy/haproxy/haproxy.cfg.tmpl")

@@ -47,8 +47,8 @@ type kind struct {
 	scope      scope
 	length     length
 	begin, end action // end is nil if nothing ends the fault
-	// mayRecover is true if a member with this fault can start to work again at any time, with its old member ID. The test therefore
-	// does not list the member as failed.
+	// mayRecover is true if the affected member can recover at any time and keep its ID. The test then cannot assume that the member is
+	// down.
 	mayRecover bool
 }
 
@@ -163,15 +163,13 @@ type fault struct {
 	failed   []string  // member IDs that cannot acknowledge the log during the fault
 }
 
-// newFault randomly selects the members that a fault affects. The cluster must be healthy, with one voter per zone. A fault for one
-// member hits a voter with probability 2/3.
-//
-// rng selects a zone and a role, not a specific member, because the cluster itself decides which members vote.
+// newFault creates a fault that affects randomly selected members. The cluster must be healthy, with one voter per zone.
 func (c *testCluster) newFault(k kind, shape *client.ClusterStatus, rng *rand.Rand) *fault {
 	f := &fault{kind: k}
 	if k.length == untilEither {
 		f.length = []length{untilDemoted, untilRemoved}[rng.IntN(2)]
 	}
+	// Pick a zone and a role instead of a member's name, because the cluster itself decides which members vote.
 	zone, learner := voterZones[rng.IntN(len(voterZones))], rng.IntN(3) == 0
 	if k.scope == distantSite || k.scope == oneMember && learner && rng.IntN(3) == 0 {
 		zone, learner = distantZone, true

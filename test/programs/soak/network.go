@@ -14,9 +14,9 @@ import (
 // siteDelay is the one-way latency between the two sites of the simulated network.
 const siteDelay = 40 * time.Millisecond
 
-// network simulates two sites. The last host is the distant site and is attached to the bridge br1; all other hosts are
-// attached to br0. The bridges are in the network namespace of this program. Faults drop only packets between hosts, so this
-// program can always reach all members.
+// network simulates a main site (bridge br0) and a distant site (bridge br1). Only the last host is at the distant site.
+//
+// Network faults affect only the traffic between hosts, so the test program can always reach all members.
 type network struct {
 	*cluster.Network
 	link  *delayedLink

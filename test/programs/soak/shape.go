@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/client"
 )
 
-// awaitShape waits until the membership has settled. Each member must report the expected voters and learners, and accept a write. The
-// autopilot must plan no change. The results are the status of one member, and the error text of the last failed check.
+// awaitShape waits until the cluster is healthy and has settled on the expected voters and learners. The result "last" describes the
+// last problem seen while waiting.
 func (c *testCluster) awaitShape(ctx context.Context) (status client.ClusterStatus, last string, err error) {
 	err = c.await(ctx, func(ctx context.Context) (err error) {
 		if status, err = c.checkMembers(ctx); err != nil {
@@ -55,9 +55,10 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	return all[0], err
 }
 
-// isLongPause reports whether the autopilot has postponed a leadership transfer for longer than this test can wait. The autopilot
-// postpones transfers to voters that have often failed as leader. The argument is the autopilot's message in the cluster status.
+// isLongPause reports whether the autopilot's status message announces a leadership transfer that is too far off for the test to wait
+// for.
 func isLongPause(judgement string) bool {
+	// The autopilot postpones a leadership transfer to a voter that has often failed as leader.
 	_, left, _ := strings.Cut(judgement, "must wait for another ")
 	pause, _ := time.ParseDuration(left)
 	onlyVoterKnows := strings.Contains(judgement, "recently given up")

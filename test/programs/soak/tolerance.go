@@ -94,8 +94,7 @@ func checkClaim(s *client.ClusterStatus, members []role) error {
 	return nil
 }
 
-// tolerance returns how many more voters can fail without a loss of the majority. If the parameter "lost" names a zone, all voters
-// in this zone count as failed already. The result is negative if no majority remains.
+// tolerance returns how many more voters can fail without a loss of the quorum. The result is negative if the quorum is already lost.
 func tolerance(members []role, lost string) int {
 	voters, up := 0, 0
 	for _, m := range members {
@@ -103,6 +102,7 @@ func tolerance(members []role, lost string) int {
 			continue
 		}
 		voters++
+		// The parameter "lost" can name a zone whose voters all count as failed.
 		if !m.failed && (lost == "" || m.zone != lost) {
 			up++
 		}

@@ -171,10 +171,9 @@ func (p program) hasSetting(ctx context.Context, name string) (bool, error) {
 // quotedName matches the string literals that can be the name of a flag.
 var quotedName = regexp.MustCompile(`"([a-z][a-z0-9-]*)"`)
 
-// listEtcdFlags returns one line of text for each flag that 'concord etcd' accepts. The help of this command omits the flags of
-// older etcd versions. listEtcdFlags therefore takes the possible flag names from the string literals in the source file that
-// defines the flags.
+// listEtcdFlags returns one line of text for each flag that 'concord etcd' accepts.
 func (p program) listEtcdFlags(ctx context.Context, source string) (lines []string, err error) {
+	// Look for flag names in the source code, because the help of 'concord etcd' omits the flags of older etcd versions.
 	var text []byte
 	err = filepath.WalkDir(source, func(path string, d os.DirEntry, err error) error {
 		if err == nil && strings.HasSuffix(path, "flags.go") && strings.Contains(path[len(source):], "etcd") {

@@ -103,13 +103,13 @@ func (a *api) addContent(place string, body object) {
 	}
 }
 
-// addSchema records the JSON types that the OpenAPI schema v allows for a value and for its fields. parents contains the $ref
-// references that were followed to reach v; they prevent endless recursion in a recursive schema.
+// addSchema records the JSON types that an OpenAPI schema allows for a value and for its fields.
 func (a *api) addSchema(place string, v any, parents []string) {
 	schema, _ := v.(object)
 	if schema == nil {
 		return
 	}
+	// A schema can refer to itself. To avoid endless recursion, skip a $ref that was already followed on the way to this schema.
 	if ref, ok := schema["$ref"].(string); ok && !slices.Contains(parents, ref) {
 		a.addSchema(place, a.resolve(schema), append(slices.Clone(parents), ref))
 	}

@@ -10,8 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// program is a build of Concord. Its methods pass only arguments with which the program neither
-// connects to a member nor starts one.
+// program is a concord executable whose command line is being inspected. Its methods never start a server or connect to one.
 type program struct {
 	path string
 	dir  string // working directory
@@ -37,8 +36,8 @@ func (p program) parse(ctx context.Context, path []string, flag string) (string,
 	return p.run(ctx, nil, append(slices.Clone(path), exit, flag)...)
 }
 
-// samples contains one example value for each flag type that probeType can detect. The order matters: a flag of one type rejects
-// the values of all earlier types, so the first value that a flag accepts identifies its type.
+// samples contains an example value for each flag type. The first value that a flag accepts reveals its type. The order matters: "text"
+// must precede "7", because a string flag accepts both.
 var samples = []struct{ typ, value string }{
 	{"string", "text"}, {"int", "7"}, {"duration", "3s"}, {"urls", "http://127.0.0.1:7"},
 }

@@ -13,8 +13,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
-// openFiles checks that the new version of Concord can read a data directory and a backup that the old release has written. If the old
-// release supports them, it also checks the files of 'init --start', profiles and scheduled backups.
+// openFiles checks that the new version of Concord can read the files of the old release, such as data directories and backups.
 func (t *upgradeTest) openFiles(ctx context.Context) error {
 	addr, release, err := loopback.Reserve()
 	if err != nil {
@@ -33,6 +32,7 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 		{t.Program, serve + "plain", "get k" + at + ";backup restore file.backup --data-dir from-file"},
 		{t.Program, serve + "from-file", "get k" + at},
 	}
+	// Not every old release supports scheduled backups, client profiles and 'init --start'.
 	if t.hasHistory {
 		machine := "init machine --start --host 127.0.0.1 --data-dir secure --client-addr " + addr + " --peer-addr " + peer
 		const profile = " --profile ./machine"

@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// enableHistory upgrades the three members and enables history, which ends the possibility of a downgrade.
+// enableHistory upgrades the three members and turns on the history of changes. It checks that a downgrade fails afterwards.
 func (t *upgradeTest) enableHistory(ctx context.Context) error {
 	n1, n2, n3 := t.Members[0], t.Members[1], t.Members[2]
 	c, err := client.New(client.Config{Endpoints: []string{n1.ClientAddr}, Timeout: timeout})

@@ -73,8 +73,8 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 	return err
 }
 
-// replace restarts the members with the given binary, one after another. Before it stops a member,
-// it waits until 'concord cluster status' reports that this is safe. It waits for nothing else.
+// replace performs a rolling restart with the given binary. It stops each member as soon as 'concord cluster status' reports that this
+// is safe.
 func (t *upgradeTest) replace(ctx context.Context, program string, members ...*cluster.Member) error {
 	for _, m := range members {
 		waited, err := t.stopWhenAdvised(ctx, m)
@@ -105,8 +105,7 @@ func (t *upgradeTest) awaitAdvice(ctx context.Context, m *cluster.Member) error 
 	return nil
 }
 
-// stopWhenAdvised stops m as soon as the upgrade status says that stopping a member is safe. It then checks that the status forbids
-// stopping a second member, unless m has become a learner.
+// stopWhenAdvised stops a member as soon as the cluster status says that this is safe.
 func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
 	start := time.Now()
 	if err := t.awaitAdvice(ctx, m); err != nil {
@@ -116,6 +115,7 @@ func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (w
 	if err := m.Terminate(); err != nil {
 		return 0, err
 	}
+	// While a voter is down, the cluster status must advise against stopping a second member.
 	a, err := t.advice(ctx)
 	if err == nil && !a.learners[m.Name] && (a.CanReplace || a.Reason != m.Name+" does not respond") {
 		err = fmt.Errorf("while %s is stopped, the upgrade status is %+v; want CanReplace false because this member does not respond", m.Name, a)
@@ -164,8 +164,8 @@ func (t *upgradeTest) concord(ctx context.Context, input, args string) (string, 
 	return string(out), nil
 }
 
-// writeAllFormats writes leases, users, tokens, settings and large values twice, so that both the
-// snapshot and the Raft log of each member contain them.
+// writeAllFormats writes sample leases, users, tokens, settings and large values. It does this before and after a snapshot, so that
+// both the snapshot and the Raft log contain each kind of data.
 func (t *upgradeTest) writeAllFormats(ctx context.Context) error {
 	large := strings.Repeat("large value ", 3<<20/12)
 	write := func(name string) error {

@@ -17,8 +17,7 @@ import (
 // lastRelease is the commit of the newest released version.
 const lastRelease = "bdbc6257"
 
-// writePause is the pause between a client's writes in the test that upgrades from the newest release. This is the longest of the
-// upgrade tests. Without the pause, it takes minutes on a busy machine.
+// writePause slows down the writing clients in the longest upgrade test. Under full load, that test takes minutes on a busy machine.
 const writePause = 40 * time.Millisecond
 
 // damageLine matches a line of a log in which a member reports damaged, lost or different data.
@@ -70,8 +69,8 @@ func (t *upgradeTest) checkAndReplace(ctx context.Context, m *cluster.Member, pr
 	return m.Start()
 }
 
-// checkUndamaged checks that no member has treated its data as damaged. Each member must still have its ID from ids. It must not have
-// moved its data aside or logged any damage.
+// checkUndamaged checks that no member has treated its data as damaged. The argument ids contains the member IDs, which must not have
+// changed.
 func (t *upgradeTest) checkUndamaged(ctx context.Context, ids map[string]string) error {
 	now, err := t.memberIDs(ctx)
 	if err != nil {
