@@ -15,7 +15,7 @@ compat-common: ## run the cases of etcd's API tests on etcd and on clusters of o
 	go -C test/compat test ./commonapi -count=1 -timeout 60m
 
 compat-rights: ## call every method and route with every kind of credentials, on etcd and on three members
-	go -C test/compat test ./rights -count=1 -v -timeout 60m
+	go -C test/compat test ./rights -parallel 4 -count=1 -v -timeout 60m
 
 compat-authrules: ## apply the same random changes of users and roles to the code of etcd and Concord, and compare the permissions
 	go -C test/compat test ./authrules -count=1

@@ -432,7 +432,8 @@ func (w *world) pages(ctx context.Context, member int, when string) {
 			must(w.t, err)
 			must(w.t, resp.Body.Close())
 			want := http.StatusOK
-			if !open && who.name != "root" && who.name != "an outdated token of root" {
+			isRoot := slices.Contains([]string{"root", "an outdated token of root", "the certificate of root"}, who.name)
+			if !open && !isRoot {
 				want = http.StatusForbidden
 			}
 			if got := resp.StatusCode; got != want && (want == http.StatusOK || got != http.StatusUnauthorized) {
