@@ -15,7 +15,7 @@ func overwrite(t *testing.T, fs *vfs.Mem, name string) {
 	f, err := fs.OpenFile(name, os.O_RDWR)
 	must(t, err)
 	_, err = f.WriteAt(bytes.Repeat([]byte{7}, 4096), 0)
-	must(t, errors.Join(err, f.Close()))
+	must(t, errors.Join(err, f.Truncate(8192), f.Close()))
 }
 
 // Another program has overwritten files of the log. The repair must succeed without free disk space.
@@ -54,16 +54,6 @@ func TestRepairAvoidsOverwrittenPreparedSegment(t *testing.T) {
 			wantIntact(t, fs, last)
 		})
 	}
-}
-
-func TestCloseRestoresPreparedSegment(t *testing.T) {
-	fs := &vfs.Mem{}
-	l := mustOpen(t, fs, smallSegments)
-	appendEach(t, l, 3, 100)
-	overwrite(t, fs, segmentPath("wal", 2))
-	must(t, l.preparer.Load().ready[0].file.Truncate(1000))
-	must(t, l.Close())
-	wantIntact(t, fs, 3)
 }
 
 // Two processes share the files, for example after a copy with hard links.

@@ -540,10 +540,6 @@ func (p *preparer) close() error {
 	p.ready = nil
 	p.obsolete = nil
 	p.mu.Unlock()
-	// The next Open also reads the prepared segments, and would fail if one of them is damaged.
-	for _, seg := range ready {
-		_ = seg.restoreUnused() // if the file stays damaged, Open reports it
-	}
 	// Obsolete segments can normally be left for the next Open to remove. But a damaged one would make Open fail, so in that case
 	// remove them now.
 	if slices.ContainsFunc(obsolete, func(seg *segment) bool { return seg.suspect }) {

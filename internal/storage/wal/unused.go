@@ -1,29 +1,23 @@
 package wal
 
-import (
-	"bytes"
-	"fmt"
-)
+import "bytes"
 
 // restoreUnused repairs a prepared segment that the log has not used yet, in case another program has changed the file.
 // Such a segment consists of its header and zeros. An intact file is only read, so a crash in this function cannot damage it.
+//
+// Call it only just before the first write to the segment. At any other time, it could needlessly erase the entries of a second
+// process that shares the file.
 func (s *segment) restoreUnused() error {
 	size, err := s.file.Size()
 	if err != nil {
 		return err
 	}
-	changed := size < s.size
+	changed := size != s.size
 	if changed {
-		if err := s.file.Allocate(0, s.size); err != nil {
+		if err := s.file.Truncate(s.size); err != nil {
 			return err
 		}
-	}
-	if err := s.checkUnused(); err != nil {
-		return err
-	}
-	if size > s.size {
-		changed = true
-		if err := s.file.Truncate(s.size); err != nil {
+		if err := s.file.Allocate(0, s.size); err != nil {
 			return err
 		}
 	}
@@ -48,22 +42,4 @@ func (s *segment) restoreUnused() error {
 		return nil
 	}
 	return s.file.Sync()
-}
-
-// checkUnused returns an error if the segment begins with a valid log write. A second process that shares the file may have
-// acknowledged that write, so it must not be erased.
-func (s *segment) checkUnused() error {
-	sector := make([]byte, sectorSize)
-	if _, err := s.file.ReadAt(sector, sectorSize); err != nil {
-		return err
-	}
-	kind := sector[sectorSize-1]
-	if kind != sectorFirst && kind != sectorOnly {
-		return nil
-	}
-	seq := writeNumberIn(sector)
-	if sectorValid(sector, sectorPlace{key: writeKey(s.header.key, seq), seq: seq, number: 1}) {
-		return fmt.Errorf("another process has written log entries to %s", s.path)
-	}
-	return nil
 }
