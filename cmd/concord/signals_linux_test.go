@@ -38,11 +38,11 @@ type programCommand struct {
 }
 
 var programCommands = map[string]programCommand{
-	"lock":        {source: "locks/holder.go", args: "lock NAME --ttl 1h -- sh job", locks: true, reloads: true},
-	"elect":       {source: "locks/holder.go", args: "elect NAME --ttl 1h -- sh job", locks: true, reloads: true},
-	"queue work":  {source: "locks/holder.go", args: "queue work NAME --ttl 1h -- sh job", locks: true},
+	"lock":        {source: "coordination/holder.go", args: "lock NAME --ttl 1h -- sh job", locks: true, reloads: true},
+	"elect":       {source: "coordination/holder.go", args: "elect NAME --ttl 1h -- sh job", locks: true, reloads: true},
+	"queue work":  {source: "coordination/holder.go", args: "queue work NAME --ttl 1h -- sh job", locks: true},
 	"run":         {source: "config/runloop.go", args: "run --prefix NAME/ --random-delay 0 -- sh job", reloads: true},
-	"service run": {source: "services/run.go", args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 -- sh job", reloads: true},
+	"service run": {source: "coordination/service_run.go", args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 -- sh job", reloads: true},
 	"watch":       {source: "keys/watchexec.go", args: "watch NAME/key --rev 1 --exec $VISUAL", endCode: new(0)},
 	"template":    {source: "config/templatefile.go", args: "template job rendered --reload $VISUAL", endCode: new(0)},
 	"edit":        {source: "config/edit.go", args: "edit NAME/key", endCode: new(1)},
@@ -52,7 +52,7 @@ var programCommands = map[string]programCommand{
 // named pipe in.env.
 var inputCommands = map[string]string{
 	"put key -":                           "keys/put.go",
-	"queue add q":                         "locks/queue.go",
+	"queue add q":                         "coordination/queue.go",
 	"txn":                                 "keys/txn.go",
 	"txn in.env":                          "keys/txn.go",
 	"schema set a/ -f -":                  "config/schema.go",
