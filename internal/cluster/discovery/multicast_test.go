@@ -204,7 +204,7 @@ func TestBeaconIntervals(t *testing.T) {
 		a.conn.newInterface = true // a new interface
 		e.mu.Unlock()
 		now = time.Now()
-		advance(12 * time.Second)
+		advance(13 * time.Second) // up to 12 seconds until the next beacon, and then the pauses between the queries
 		if n := len(e.sendTimes(a.conn, now)); n < startQueries {
 			t.Errorf("sent %d beacons on a new interface", n)
 		}
