@@ -141,6 +141,9 @@ func (l *Log) checkSectors(seg *segment, path string, first, end int64, w io.Wri
 		return err
 	}
 	defer func() { err = errors.Join(err, named.file.Close()) }()
+	if named.header != seg.header { // the next Open needs the original header to verify the sectors
+		return &CorruptError{File: path, Reason: "the file has the header of another segment"}
+	}
 	if named.size < seg.size { // the next Open would reject the file, even if it has lost only unwritten sectors
 		return named.shortened(fmt.Sprintf("it had %d bytes", seg.size))
 	}

@@ -3,8 +3,10 @@ package wal
 import (
 	"bytes"
 	"errors"
+	"io"
 	"os"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -83,4 +85,62 @@ func TestDiskSizeWhileTheLogReopens(t *testing.T) {
 		reader.Wait()
 	}
 	must(t, l.Close())
+}
+
+// A copy that is still in progress, or a bad block, makes the prepared segment unreadable. It has no data, so the repair rewrites it.
+func TestRepairRewritesUnreadablePreparedSegment(t *testing.T) {
+	for _, readErr := range []error{io.EOF, syscall.EIO} {
+		t.Run(readErr.Error(), func(t *testing.T) {
+			fs := &vfs.Mem{}
+			l := mustOpen(t, fs, Options{SegmentSize: 64 << 10, Synchronous: true})
+			appendEach(t, l, 3, 100)
+			overwrite(t, fs, l.current.path)
+			if !l.Overwritten("wal") {
+				t.Fatal("the damage was not found")
+			}
+			prepared := l.preparer.Load().ready[0]
+			overwrite(t, fs, prepared.path)
+			prepared.file = unreadable{prepared.file, readErr}
+			must(t, l.Append(Batch{Snapshot: Position{Index: 3, Term: 1}}))
+			must(t, l.TruncateBefore(4))
+			must(t, l.Close())
+			wantIntact(t, fs, 3)
+		})
+	}
+}
+
+type unreadable struct {
+	vfs.File
+	err error
+}
+
+func (f unreadable) ReadAt([]byte, int64) (int, error) { return 0, f.err }
+
+// A segment of another log was copied over the prepared segment, and the log has written to it since.
+func TestChecksFindHeaderOfAnotherLog(t *testing.T) {
+	for name, findsDamage := range map[string]func(*Log) bool{
+		"Check":       func(l *Log) bool { return l.Check("wal", io.Discard) != nil },
+		"Overwritten": func(l *Log) bool { return l.Overwritten("wal") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := &vfs.Mem{}
+			l := mustOpen(t, fs, Options{SegmentSize: 64 << 10, Synchronous: true})
+			appendEach(t, l, 3, 100)
+			foreign := make([]byte, sectorSize)
+			header{number: 2, log: 7, key: 7}.encode(foreign)
+			_, err := l.preparer.Load().ready[0].file.WriteAt(foreign, 0)
+			must(t, err)
+			for l.current.header.number < 2 {
+				appendEach(t, l, 1, 1000)
+			}
+			if !findsDamage(l) || !l.Damaged() {
+				t.Fatal("the damage was not found")
+			}
+			last := l.LastIndex()
+			must(t, l.Append(Batch{Snapshot: Position{Index: last, Term: 1}}))
+			must(t, l.TruncateBefore(last+1))
+			must(t, l.Close())
+			wantIntact(t, fs, last)
+		})
+	}
 }

@@ -14,10 +14,11 @@ func (s *segment) restoreUnused() error {
 	}
 	changed := size != s.size
 	if changed {
-		if err := s.file.Truncate(s.size); err != nil {
+		// Allocate first, because Truncate would extend the file without reserving disk space.
+		if err := s.file.Allocate(0, s.size); err != nil {
 			return err
 		}
-		if err := s.file.Allocate(0, s.size); err != nil {
+		if err := s.file.Truncate(s.size); err != nil {
 			return err
 		}
 	}
@@ -27,10 +28,9 @@ func (s *segment) restoreUnused() error {
 	s.header.encode(want[:sectorSize])
 	for offset := int64(0); offset < s.size; offset += int64(len(got)) {
 		n := min(int64(len(got)), s.size-offset)
-		if _, err := s.file.ReadAt(got[:n], offset); err != nil {
-			return err
-		}
-		if !bytes.Equal(got[:n], want[:n]) {
+		// Rewrite an unreadable block too. This loses nothing, because the segment has no entries yet.
+		_, readErr := s.file.ReadAt(got[:n], offset)
+		if readErr != nil || !bytes.Equal(got[:n], want[:n]) {
 			changed = true
 			if _, err := s.file.WriteAt(want[:n], offset); err != nil {
 				return err
