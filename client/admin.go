@@ -77,7 +77,8 @@ type AutopilotChange struct {
 	Enabled   *bool
 	Voters    *int
 	DeadAfter *time.Duration
-	// RemoveAfter needs a cluster with feature level 3 or higher.
+	// RemoveAfter is how long a learner must be unreachable before the leader removes it. It needs feature level 3 or higher; see
+	// [Client.RaiseLevel].
 	RemoveAfter *time.Duration
 	// LeaderZone is the zone in which the leader should run; "" removes the preference. It needs feature level 3 or higher.
 	LeaderZone *string
@@ -117,7 +118,7 @@ func (c *Client) Level(ctx context.Context) (kv.ClusterLevel, error) {
 	return kv.ClusterLevel(l), err
 }
 
-// RaiseLevel raises the feature level of the cluster. See [kv.LevelAdmin].
+// RaiseLevel raises the feature level of the cluster, which enables the features of a newer Concord version. See [kv.LevelAdmin].
 func (c *Client) RaiseLevel(ctx context.Context, level uint32) error {
 	_, err := send(ctx, c, &wire.RaiseLevel, wire.LevelChange{Level: level})
 	return err

@@ -36,7 +36,7 @@ const (
 // request is a function that sends one gRPC request over conn and returns the response.
 type request[R any] func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (R, error)
 
-// unary returns the request for a method of a generated gRPC client, such as pb.KVClient.Range.
+// unary returns a function that sends req by calling the given unary method of a generated gRPC client, such as pb.KVClient.Range.
 func unary[C, Q, R any](
 	newClient func(grpc.ClientConnInterface) C, method func(C, context.Context, Q, ...grpc.CallOption) (R, error), req Q,
 ) request[R] {
@@ -253,8 +253,8 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	if again != retryOnConcord {
 		return again != neverRetry
 	}
-	// Retrying a write is safe only with Concord, because etcd ignores request IDs. So keep asking until the type of the server is
-	// known.
+	// Ask the server whether it is Concord or etcd, and retry until it answers. Repeating a write is safe only with Concord, which
+	// detects duplicates by their request ID.
 	pause := c.newBackoff()
 	for {
 		kind, err := c.findServerKind(ctx)

@@ -143,8 +143,8 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout) // the transport removes the deadline of the request
 			defer cancel()
-			// Verify the cluster ID over a separate gRPC connection to the same address. It does no harm if the server is replaced in
-			// between, because that also breaks the HTTP connection.
+			// Verify the cluster ID over a separate gRPC connection to the same address. If a different server has taken over that
+			// address since the HTTP connection was opened, the HTTP connection is broken anyway.
 			if err := c.verify(ctx); err != nil {
 				_ = conn.Close() // it is unused
 				if status.Code(err) == codes.Unauthenticated {

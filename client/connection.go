@@ -56,7 +56,8 @@ type connection struct {
 func (c *connection) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	kind := extension.CombinedKinds[method]
 	message := request.(proto.Message)
-	// Puts and reads are not listed here, because they call [connection.combine] directly, with their own encoders.
+	// Only deletions and transactions are batched here. The code for puts and reads has its own encoders, and calls
+	// [connection.combine] directly.
 	combinable := kind == extension.KindDeleteRange || kind == extension.KindTxn
 	if combinable && proto.Size(message) <= extension.MaxItemBytes {
 		encode := func(b []byte) []byte {

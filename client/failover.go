@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// round yields each endpoint once for failover, starting with the current one. Break out of the loop when an endpoint works. Continuing
-// tells the client that the endpoint has failed.
+// round yields each endpoint once for failover, starting with the current one. The caller breaks out of the loop when an endpoint
+// works. If the loop continues instead, the client treats that endpoint as failed.
 func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	return func(yield func(*endpoint) bool) {
 		var tried []*endpoint
@@ -120,7 +120,8 @@ func (e *endpoint) isConnecting() bool { return e.conn.Load().GetState() == conn
 func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// Normally, look for an endpoint that can reach a quorum. If e is not even connected, any connected endpoint is better.
+	// An endpoint normally counts as working if it can reach a quorum. If e is still connecting, it is enough for an endpoint to be
+	// connected and to respond.
 	works := hasQuorum
 	if e.isConnecting() {
 		works = func(ctx context.Context, e *endpoint) bool {

@@ -54,8 +54,8 @@ type memberFinder struct {
 	changed chan struct{} // cluster has changed
 	started atomic.Bool   // the first call of refresh has ended
 
-	// These fields describe a configured endpoint that reaches a member without a proxy. The pointer is nil if there is none. Only
-	// [memberFinder.run] uses them.
+	// The origin is a configured endpoint that reaches a member without a proxy, or nil if there is none. Only [memberFinder.run] uses
+	// this group of fields.
 	origin         *endpoint
 	originIdentity identity
 	originIsLocal  bool

@@ -16,8 +16,8 @@ type requestIDs struct {
 	random func() [16]byte
 
 	mu sync.Mutex
-	// The store remembers only the last resultWindow requests of each client ID. Using several client IDs keeps it from forgetting a
-	// request that is still running.
+	// clients contains the client IDs in use. The store remembers only the last resultWindow requests per client ID, so a new request
+	// uses another ID if it would push out one that is still pending.
 	clients []*clientIDs
 }
 

@@ -212,8 +212,8 @@ func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[str
 	return false, err
 }
 
-// authEnabledSinceLogin reports whether a call has failed because authentication was turned on after the client's last login. Pass the
-// call's error and the gRPC metadata that it has sent.
+// authEnabledSinceLogin reports whether a call has failed because authentication was turned on after the client's last login. The
+// arguments are the call's error and the gRPC metadata that was sent with the call.
 func authEnabledSinceLogin(err error, old *map[string]string) bool {
 	sentNoToken := old == nil || len(*old) == 0 // old is nil if a watch has made the first login
 	return sentNoToken && errors.Is(err, kv.ErrUserEmpty)

@@ -108,8 +108,8 @@ func (s *stateWatch) omits(ev kv.Event) bool {
 	return false
 }
 
-// record updates s.known and s.previous with the event ev. If ev lacks the previous value of its key, record adds the value from
-// s.previous.
+// record applies the event to the watch's local copy of the keys' versions and values. If ev.Prev is nil, record first fills it in from
+// that copy.
 func (s *stateWatch) record(ev *kv.Event) {
 	key := string(ev.KV.Key)
 	ev.Prev = cmp.Or(ev.Prev, s.previous[key])

@@ -74,7 +74,8 @@ type watch struct {
 	stopped      bool        // the caller has left its loop over the watch
 	parts        []kv.Event  // fragments of one response
 
-	// This channel is signaled after each batch, to restart the timer for progress notifications; see [kv.WatchRequest.Progress].
+	// yielded is signaled whenever the watch yields a result to the caller. The signal restarts the timer for progress notifications;
+	// see [kv.WatchRequest.Progress].
 	yielded chan struct{}
 	running sync.WaitGroup
 
@@ -156,8 +157,8 @@ func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 // resumable reports whether a failed watch can continue later or at another endpoint. The caller must handle rate limits and other
 // server limits itself.
 func resumable(err error) bool {
-	// A watch can resume after its member has stopped, because it can move to another member. [retry.Temporary] would reject that
-	// error.
+	// Do not use [retry.Temporary] here: it treats the error of a stopped member as permanent, but a watch can continue at another
+	// member.
 	return errors.Is(err, io.EOF) || kv.CodeOf(err) == kv.Unavailable || kv.CodeOf(err) == kv.Canceled
 }
 

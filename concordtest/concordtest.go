@@ -177,8 +177,7 @@ func (c *Cluster) leader(ctx context.Context) (int, error) {
 			claims, terms[i] = append(claims, i), s.Term
 		}
 	}
-	// Sort the members, because map iteration has returned them in random order. The member with
-	// the highest term is tried first.
+	// Sort the members that claim to be the leader, highest term first. They came from a map, in random order.
 	slices.SortFunc(claims, func(a, b int) int { return cmp.Compare(terms[b], terms[a]) })
 	for _, i := range claims {
 		ctx, cancel := context.WithTimeout(ctx, leaderProbeTimeout)

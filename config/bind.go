@@ -64,8 +64,8 @@ func fieldDecoder[T any](prefix string, defaults T) func(*View) (T, error) {
 	}
 }
 
-// BindJSON is like [Bind], but fills a value from one key, which contains JSON. If the key does not exist,
-// the value is defaults.
+// BindJSON is like [Bind], but decodes the value from a single key that contains JSON. If the key does not exist, it uses the given
+// defaults.
 func BindJSON[T any](ctx context.Context, s kv.Store, key string, defaults T) (*Binding[T], error) {
 	return bind(ctx, s, key, true, jsonDecoder(key, defaults))
 }

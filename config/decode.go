@@ -141,8 +141,8 @@ func baseOf(text string) int {
 	return 0
 }
 
-// parseMode parses a file mode. A leading zero means octal, as in 0644. A decimal number is accepted only if it is a valid mode. For
-// example, 644 is rejected; the user probably meant 0644.
+// parseMode parses a file mode. A leading zero means octal, as in 0644. A decimal number is rejected if it sets bits that fs.FileMode
+// does not define, which catches mistakes such as 644 for 0644.
 func parseMode(text string) (fs.FileMode, error) {
 	const defined = fs.ModePerm | fs.ModeType | fs.ModeAppend | fs.ModeExclusive | fs.ModeTemporary |
 		fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky

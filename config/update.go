@@ -119,7 +119,7 @@ func storedName(fields, old map[string]json.RawMessage, name string) string {
 	for other := range fields { // the order does not matter
 		// Match names case-insensitively, like package json. Skip a name that belongs to another struct field.
 		if _, own := old[other]; other != name && !own && strings.EqualFold(other, name) && (!exists || other > found) {
-			// If several names match, the last one in sort order wins.
+			// If the stored object spells the name in several ways, such as "Port" and "port", use the spelling that sorts last.
 			found, exists = other, true
 		}
 	}

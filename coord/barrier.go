@@ -132,7 +132,7 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 			if err != nil || group != "" {
 				return err
 			}
-			// The last participant to arrive writes the group ID to everyone's key. Wait for that write.
+			// Watch this participant's key until the group is complete. The last participant to arrive writes the group ID to that key.
 			w := kv.WatchRequest{Key: l.place.key, Start: at + 1, RequireLeader: true}
 			if err := waitEvent(ctx, b.store, w); err != nil {
 				return err
@@ -161,8 +161,8 @@ func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string,
 			}
 			hasNoGroup := len(k.Value) == 0
 			if hasNoGroup && len(t.Success) < b.size {
-				// Participants pass the barrier in groups. Require that this participant's key is unchanged, so that concurrent calls
-				// cannot put the participant into two groups.
+				// Add the participant to the group only if its key is unchanged since it was read. A concurrent call may have added it
+				// to another group.
 				t.Compare = append(t.Compare, kv.Compare{Key: k.Key, Target: kv.CompareMod, Number: int64(k.ModRevision)})
 				t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: k.Key, Lease: k.Lease})
 				group = strconv.FormatInt(int64(k.CreateRevision), 10)

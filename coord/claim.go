@@ -80,8 +80,8 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 		if err != nil {
 			return nil, 0, err
 		}
-		// Return the revision of the first read. The caller watches from there, so it also sees jobs that become available during this
-		// loop.
+		// Remember the revision at which the first page of jobs was read. The caller watches from this revision, so it misses no job
+		// that becomes available while later pages are read.
 		if at == 0 {
 			at = res.Revision
 		}
@@ -110,10 +110,10 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 	}
 }
 
-// unclaimed finds the available jobs in one page of a queue. Pass a page of jobs and a page of job locks, both starting at the same
-// job.
+// unclaimed returns the jobs in one page of the queue that no worker has claimed. The page of jobs and the page of claims must start at
+// the same job.
 //
-// It also returns the start of the next page, or "" after the last page. All results omit the queue's key prefix.
+// next is the start of the next page, or "" after the last page. Both results omit the queue's key prefix.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
 	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed := map[string]bool{}
@@ -147,8 +147,8 @@ func pageStartAfter(entry string) string {
 	return entry + "\x00"
 }
 
-// claimGrace is how long a worker that is shutting down waits for its pending request to take a job. Leaving at once could abandon the
-// job, which would count as a failed attempt.
+// claimGrace is how long a stopping worker waits for the response to its request to claim a job. If it left at once, it might abandon a
+// job that it has just claimed, which counts as a failed attempt.
 const claimGrace = time.Second
 
 // tryClaim tries to take one job of the queue for this worker. It returns nil if another worker has claimed or finished the job, or if
@@ -194,8 +194,10 @@ func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 
 func (j *Job) key() []byte { return []byte(j.queue.name + queuekey.Jobs + j.entry) }
 
-// claim tries to lock the job for this worker, and reads the job. It is safe to retry. If another worker was faster, there is no error,
-// but j.lock.place.created stays 0.
+// claim tries to lock the job for this worker, and reads the job. It is safe to retry.
+//
+// It also returns nil if another worker was faster. To detect this, check whether the lock's creation revision (j.lock.place.created)
+// is still 0.
 func (j *Job) claim(ctx context.Context) error {
 	err := j.claimWith(ctx, j.encodeClaim())
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a full quota has room only for an empty claim
@@ -221,8 +223,8 @@ func (j *Job) claimWith(ctx context.Context, value []byte) error {
 		Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: l.place.key}}, {Kind: kv.OpRange, Range: &job}},
 	}
 	if j.workerKey != nil {
-		// j.workerKey records which job this lease has claimed. Require that this key does not exist yet, so that a duplicate request
-		// cannot claim a second job.
+		// Require that j.workerKey, which records the worker's current job, does not exist yet. This keeps a duplicate request from
+		// claiming a second job.
 		t.Compare = append(t.Compare, kv.Compare{Key: j.workerKey, Target: kv.CompareCreate})
 		t.Success = slices.Insert(t.Success, 0, kv.Op{Kind: kv.OpPut, Key: j.workerKey, Value: []byte(j.entry), Lease: j.lease})
 	}

@@ -68,8 +68,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 	}
 	if released != 0 {
 		res, err := s.Range(ctx, kv.Range{Key: j.key(), Revision: released, KeysOnly: true})
-		// This worker deletes a job and its lock in one transaction. So if the job has outlived the lock, someone else has deleted the
-		// job.
+		// If the job still existed when its lock was deleted, this worker has lost the job. The worker itself would have deleted both
+		// in one transaction.
 		if len(res.KVs) > 0 {
 			return ErrLost
 		}
@@ -77,8 +77,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// The history cannot tell who deleted the job, so check this worker's lease instead. As long as the lease exists, no other worker
-	// can have received the job.
+	// The revision that would show who deleted the job cannot be read, so check this worker's lease instead. If the lease still exists,
+	// no other worker can have received the job.
 	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

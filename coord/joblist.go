@@ -138,8 +138,8 @@ func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue,
 // job is waiting.
 func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
 	j := newJobInfo(entry, k, JobWaiting)
-	// Count the attempts that have no recorded result. The job's key starts at version 1, and each attempt increments it.
-	// Reporting a failure moves the job to a new key.
+	// Count the attempts to run the job that have not reported a result. Each attempt increments the version of the job's key, which
+	// starts at 1. Reported failures are not counted, because they move the job to a new key.
 	withoutResult := k.Version - 1
 	claim, claimed := claims[entry]
 	switch {
@@ -188,7 +188,8 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 			continue
 		}
 		j := failed[i]
-		// Do not overwrite a different failure reason that the job already has. That reason is newer than the stored one.
+		// k.Value is the saved reason of a failure of the job. If j.Reason is set and differs, it comes from a later failure and must
+		// be kept.
 		hasLaterFailure := j.Reason != "" && j.Reason != string(k.Value)
 		if hasLaterFailure {
 			continue
@@ -201,8 +202,8 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 }
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
-	// A job's failure reason is in a separate key, which follows the job's key. Keep each job in this variable until its reason has
-	// been read.
+	// dead holds a permanently failed job until its failure reason has been read. The reason is in a separate key, which follows the
+	// job's key.
 	var dead JobInfo
 	err := l.each(ctx, queuekey.Dead, func(entry string, k kv.KeyValue) bool {
 		if !queuekey.IsEntry(entry) {
@@ -290,8 +291,8 @@ func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	var t kv.Txn
 	switch j.State {
 	case JobDelayed:
-		// A delayed job is blocked by a lock key that has no lease. Delete this key to end the delay. Keep the key if it has a lease,
-		// because a worker has then already taken the job.
+		// End the job's delay by deleting its claim key, which keeps workers from taking the job. Keep a claim key that has a lease: it
+		// belongs to a worker that has already taken the job.
 		claim := []byte(q.name + queuekey.Claims + j.entry)
 		t.Compare = []kv.Compare{{Key: claim, Target: kv.CompareCreate, Relation: kv.NotEqual}, {Key: claim, Target: kv.CompareLease}}
 		t.Success = []kv.Op{{Kind: kv.OpDelete, Key: claim}}

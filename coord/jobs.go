@@ -160,7 +160,8 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 		return j.Interrupt(ctx)
 	}
 	err := do(work, j)
-	// Allow some time to store the job's result even after ctx has ended. Without a stored result, the attempt would count as a crash.
+	// Allow cleanupTimeout for marking the job as done or failed, even after ctx has ended. If the job stayed unmarked, the queue would
+	// assume that this worker has crashed.
 	ending, endGrace := retry.WithGrace(ctx, cleanupTimeout)
 	defer endGrace()
 	if err != nil {

@@ -24,8 +24,8 @@ func (q *Queue) failureKey(entry string) []byte {
 	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
 }
 
-// keepFailure returns a put that saves why the job has failed, or nil. Call it whenever a job moves to a new key, and pass the last
-// part of that key.
+// keepFailure returns a put that saves why the job has failed, or nil. Call it whenever a job moves to a new key. The argument "next"
+// is the last part of the new key.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)

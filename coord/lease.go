@@ -86,7 +86,8 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start creates the lease in the store and starts renewing it. Pass a nil callback unless the lease is for a lock.
+// start creates the lease in the store and starts renewing it. If the lease is for a lock, keyOf returns the lock's key for a given
+// lease ID. Otherwise keyOf is nil.
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {
@@ -144,8 +145,8 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	}
 }
 
-// retireIfUsedOnce reports whether a shared lease is safe to revoke because only one lock uses it. If so, it keeps new locks from using
-// the lease.
+// retireIfUsedOnce closes a shared lease to new locks if exactly one lock uses it. It reports whether it has done so. The lease can
+// then be revoked without affecting other locks.
 func (l *Lease) retireIfUsedOnce() bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
@@ -260,7 +261,7 @@ func (l *Lease) renew(sent time.Time) {
 		l.deleteAbandoned()
 		return
 	}
-	// The renewal has failed, so the next one starts early.
+	// Retry the failed renewal soon, instead of waiting for the next regular renewal.
 	soon := leaseNow().Add(min(retryPause, l.ttl/20))
 	if l.ctx.Err() == nil && soon.Before(l.nextRenewal) {
 		l.nextRenewal = soon

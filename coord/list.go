@@ -58,7 +58,8 @@ func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
 	return all, err
 }
 
-// listKeys returns the holders and waiters of all locks under keyPrefix. keyPrefix must equal prefix or prefix+"/".
+// listKeys scans the keys under keyPrefix, and returns the holders and waiters of the locks whose names start with prefix. keyPrefix
+// must equal prefix or prefix+"/".
 func listKeys(ctx context.Context, s kv.KV, keyPrefix, prefix string) ([]LockInfo, error) {
 	queues := map[string][]kv.KeyValue{}
 	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {

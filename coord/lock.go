@@ -78,7 +78,8 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 			return l, nil
 		}
 		_ = l.Release(ctx) // if this fails, the lease expires
-		// A shared lease may have been revoked just before this lock chose it. If so, retry with another lease.
+		// Retry with another lease if the lease was revoked before the lock's key was created. This can happen because several locks
+		// share a lease.
 		revokedBeforeEntry := l.place.created == 0 && errors.Is(err, errRevoked)
 		mayChangeLease := o.lease == nil && tries < maxTried
 		if !revokedBeforeEntry || !mayChangeLease {

@@ -26,7 +26,7 @@ func throughOutages[T any](ctx context.Context, o *options, name string, wait fu
 		o.log.WarnContext(ctx, "the cluster is unavailable; this client keeps waiting", "name", name, "err", err)
 	}
 	pause := backoff()
-	// Once the retries have begun, keep retrying even if the store is full.
+	// Retry as long as the error is a lost lease, a temporary failure or a full store.
 	for errors.Is(err, ErrLost) || retry.TemporaryOrFull(err) {
 		if errors.Is(err, ErrLost) {
 			o.log.WarnContext(ctx, "this client has lost its place in the queue; waiting again", "name", name)

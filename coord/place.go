@@ -153,12 +153,13 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The client that wrote keys[i] has limited the number of lock holders, and that limit is reached. Wait for a slot to become
-		// free.
+		// The value of keys[i] allows at most n lock holders, and at least n clients are ahead of this one. Wait for one of them to
+		// leave.
 		if i < n {
 			return keys[:n]
 		}
-		// Wait for keys[i] too. Deleting that key lifts its client's limit on the number of lock holders.
+		// Wait for keys[i] as well as for a free slot. The limit of n lock holders is stored in keys[i], so deleting that key removes
+		// the limit.
 		return append(slices.Clone(keys[:n-1]), keys[i])
 	}
 	return nil

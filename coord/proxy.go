@@ -141,8 +141,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	}
 }
 
-// enter adds this client to the wait queue of a lock. It must write at most once, because the whole call has only one request ID for
-// detecting retries.
+// enter adds this client to the wait queue of a lock. It must write to the store at most once, because a second write would reuse the
+// request ID by which the store detects retries.
 func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	own.limit = limit(value)
 	if p.Wait == 0 {
@@ -150,8 +150,8 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 		if err != nil {
 			return err
 		}
-		// Do not return ErrHeld if one of the lock's keys belongs to the caller's own lease. A duplicate of this request may have just
-		// created that key.
+		// Check whether the client has already entered the lock's queue, for example through a duplicate of this request. Its own key
+		// must not cause ErrHeld.
 		hasEntered := slices.ContainsFunc(blocking, func(k kv.KeyValue) bool { return k.Lease == p.Lease })
 		if len(blocking) > 0 && !hasEntered {
 			return ErrHeld

@@ -48,8 +48,8 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter counts the jobs in work queues. Pass it the queues' keys in ascending order, because it relies on "/claims/" coming before
-// "/jobs/", and "/jobs/" before "/waiting".
+// jobCounter counts the jobs in work queues, given their keys. The keys must be added in ascending order, so that it sees a queue's job
+// locks ("/claims/") first, then its jobs ("/jobs/"), and then its idle workers ("/waiting").
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key

@@ -153,9 +153,10 @@ func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
 
-// beginMove stops this worker's work on the job, which may cancel ctx. It returns a context for moving the job to another key.
+// beginMove prepares for moving the job to the end of the queue or to the dead letters. It stops this worker's work on the job, because
+// another worker can take the moved job at once.
 //
-// Call it before the move, because another worker can take the moved job at once.
+// Stopping the work may cancel ctx, so use the returned context for the move.
 func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFunc) {
 	if j.workerKey == nil { // the worker of a Proxy has its contexts in another process
 		j.lock.cancel(ErrReleased)
@@ -169,10 +170,12 @@ func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFun
 // fullDelay is the minimum time before a failed job is delivered again if the store is out of space.
 const fullDelay = 5 * time.Second
 
-// endMove releases the job's lock after an attempt to move the job to another key. Pass the error of that attempt, or nil.
+// endMove releases the job's lock after an attempt to requeue the job or to move it to the dead letters. The parameter moved is the
+// error of that attempt, or nil.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
 	if errors.Is(moved, kv.ErrNoSpace) {
-		// The store is full, so the job could not be moved. Delay it where it is, so that the jobs behind it can run and free space.
+		// The store is too full to requeue the failed job or to store it as a dead letter. Leave the job in place but delay it, so that
+		// later jobs can run and free space.
 		l := j.lock
 		t := kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{delayClaim(l.place.key, max(delay, fullDelay), reason)}}
 		res, err := j.queue.store.Txn(ctx, t)

@@ -16,7 +16,8 @@ type Recovery struct {
 	Status kv.Status
 	// LastIndex is the index of the last Raft log entry that the recovery keeps.
 	LastIndex kv.Index
-	// Left is true if this member had already left its cluster. Another directory then has newer data.
+	// Left is true if this member had left its cluster before the recovery. In that case, the data directory of another member has
+	// newer data.
 	Left bool
 	// Removed lists the other members of the old cluster.
 	Removed []kv.Member

@@ -23,8 +23,8 @@ func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	if k == nil || !isRecord(k.Key) {
 		return k
 	}
-	// Decode and re-encode the value to make its revisions explicit. A stored revision 0 means "this key's ModRevision", which changes
-	// when the key is written back.
+	// The value of k lists keys and their revisions, and uses 0 as shorthand for k.ModRevision. Writing k back changes its ModRevision,
+	// so decode and re-encode the list to replace each 0 with the actual revision.
 	entries, err := applyrecord.Decode(k)
 	if err != nil || len(entries) == 0 {
 		return k
@@ -123,7 +123,8 @@ func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries
 	if err != nil {
 		return nil, false
 	}
-	// Drop the entries of the reverted keys. The loop below restores them from the old list.
+	// Remove the keys that the undo has written from the current list of managed keys. The loop below adds back those that were managed
+	// before the undone change.
 	entries = slices.DeleteFunc(current, func(e applyrecord.Entry) bool { return find(e.Key) != nil })
 	changed = len(entries) < len(current)
 	old, _ := decodeRecord(record.Old) // an invalid record owns no keys

@@ -76,8 +76,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// An undo may delete some keys that the schema requires. Call p.Violations, which exempts these deletions from validation,
-			// and then retry.
+			// Call p.Violations for its side effect: it records in p.exempt which required keys the undo may delete despite the schema.
+			// Then retry the write.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -125,10 +125,10 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// A large change, such as an import, spans several transactions. Check whether all reverted transactions belong to the same change.
+	// Check whether all transactions to revert (p.Records) belong to a single operation, such as one large import.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
-		// Record which change this undo reverts. A change is identified by its newest transaction.
+		// Record which operation this undo reverts, by storing the revision of that operation's newest transaction.
 		author.Reverts = p.Records[0].Revision
 	} else if n > 0 && !slices.ContainsFunc(p.Changes, func(c Change) bool { return modRevision(c.New) >= p.Records[n-1].Revision }) {
 		author.Restores = p.Records[n-1].Revision - 1

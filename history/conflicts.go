@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// keyEvent is the change of one key, with the revision and the author of its history record.
+// keyEvent is a change of one key, together with its revision and who made it.
 type keyEvent struct {
 	kv.KeyChange
 	revision kv.Revision
@@ -74,8 +74,8 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	return ""
 }
 
-// hidesKeys reports whether a key may have been created and deleted unnoticed, because the history lacks some of the revisions [from,
-// to]. It considers only keys without a lease or TTL.
+// hidesKeys reports whether a gap in the history overlaps the revisions [from, to]. Such a gap can hide that a key was created and
+// deleted. Gaps that affect only keys with a lease or TTL are ignored.
 func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
 }
@@ -85,7 +85,7 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
 	}
-	// If the event is an undo or a retry, look for the earlier write whose value it repeats.
+	// If e was written by an undo, find the earlier state of the key that the undo restored.
 	if target := max(e.author.Restores, e.author.Reverts-1); target > 0 {
 		for _, s := range slices.Backward(states) {
 			if s.revision <= target && restores(s) {

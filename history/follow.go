@@ -66,8 +66,8 @@ type Follower struct {
 	journal kv.History
 	query   kv.HistoryQuery
 	at      Position
-	// span is the number of revisions that the next batch covers. It limits memory use, because the whole batch must be loaded to put
-	// its oldest record first.
+	// span is the number of revisions that the next batch covers. It limits memory use: records arrive newest first, so a whole batch
+	// must be loaded and then reversed.
 	span kv.Revision
 	// gaps contains the gaps in the history that the previous query has found. The Follower remembers them so that it does not report
 	// them twice.
@@ -109,7 +109,7 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 		return Batch{}, err
 	}
 	for _, g := range slices.Backward(gaps) {
-		// g.Series == 0 means that history records of all kinds are missing. Skip that case, because resume() reports it.
+		// A gap with g.Series == 0 affects all kinds of history records. Skip such a gap, because the function resume reports it.
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
 			// Do not report missing revisions that the caller already knows of, or has read past.
 			continue
@@ -128,8 +128,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	return b, nil
 }
 
-// resume returns the position at which a [Follower] continues to read the history, in a Batch without records. Normally, this is the
-// saved position p.
+// resume returns an empty Batch whose Position says where a [Follower] continues to read. This is p, unless the history has started
+// over or lost revisions since p was saved.
 func resume(p Position, status *kv.HistoryStatus) Batch {
 	b := Batch{Position: p}
 	started := max(status.Started.UnixMilli(), 0)
@@ -145,8 +145,8 @@ func resume(p Position, status *kv.HistoryStatus) Batch {
 	if !known || p == (Position{}) && status.Start > 1 {
 		b.Gaps = []kv.HistoryGap{{From: min(2, status.Start), To: status.Start, Until: status.Started, Reason: kv.GapDisabled}}
 	}
-	// After a restore or recovery, the cluster may reuse the numbers of lost revisions. Report the loss, and go back to read those
-	// revisions again.
+	// Report the revisions that were lost in a restore or recovery. New writes may have reused their numbers, so move the read position
+	// back to the first lost revision.
 	for _, g := range slices.Backward(status.Gaps) {
 		if g.Reason == kv.GapLost && g.Until.UnixMilli() > p.epoch {
 			b.Gaps = append(b.Gaps, g)

@@ -28,8 +28,9 @@ type Store interface {
 	kv.History
 }
 
-// Join combines a store and its journal. For an embedded member, call Join(node, node.History()). The member records changes
-// only if the history of its cluster is on, for example through the option concord.EnableHistory.
+// Join combines a key-value store and the history of its changes into a [Store]. For an embedded member, call Join(node,
+// node.History()). The member records changes only if history is enabled for its cluster, for example with the option
+// concord.EnableHistory.
 func Join(s kv.Store, h kv.History) Store { return joined{s, h} }
 
 type joined struct {

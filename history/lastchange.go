@@ -41,14 +41,13 @@ type ownChange struct {
 // change. For example, after "A, B, C, undo, undo", the result is A.
 type lastChange struct {
 	empty Plan
-	// This is a stack of the undos that the backward search has passed. An undo is popped when the search reaches the change that it
-	// reverted.
+	// open is a stack of the undo operations for which the search has not yet found the change that they reverted.
 	open []*ownChange
 	// seen contains the first revision of each change that the search has already examined. A change, such as an import, can span
 	// several revisions.
 	seen map[kv.Revision]bool
-	// undone lists the key changes that the caller's undo operations have made, newest first. It grows as the history is read
-	// backwards.
+	// undone lists the key changes that the caller has made by running undo, newest first. It covers only the part of the history that
+	// has been searched so far.
 	undone []kv.KeyChange
 }
 
@@ -196,8 +195,8 @@ func (c *ownChange) checkIntended() error {
 	return nil
 }
 
-// isAnonymous reports whether a network client has no user and no stated name, so that only its IP address identifies it. All
-// programs on a machine, or behind a proxy, share this address.
+// isAnonymous reports whether a change was made by a network client that has neither logged in nor sent its name. Only the IP address
+// identifies such a client, and many programs can share one address.
 func isAnonymous(a *kv.Author) bool {
 	remote := []string{kv.InterfaceGRPC, kv.InterfaceGateway, kv.InterfaceHTTP, kv.InterfaceConsole}
 	return a.User == "" && a.Name == "" && slices.Contains(remote, a.Interface)

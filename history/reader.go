@@ -25,8 +25,8 @@ type Reader struct {
 	page    kv.PastRangeResult
 	unknown map[string]kv.Omission
 	gaps    []kv.HistoryGap
-	// The field "hidden" is a range of revisions that the history lacks, or nil. Reads may have missed keys that were deleted in this
-	// range.
+	// hidden is a gap in the history that may have hidden keys from earlier reads, or nil. A read cannot find keys that were deleted
+	// during the gap.
 	hidden *kv.HistoryGap
 }
 

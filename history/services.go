@@ -13,8 +13,8 @@ import (
 // health check and its health state. A field is nil if its key does not change.
 type instanceUndo struct{ instance, check, health *Change }
 
-// skipUnchecked excludes a service instance from the undo if it would end up without a required health check. Nothing would ever mark
-// that instance as down.
+// skipUnchecked removes a service instance's changes from the plan if they would leave the instance without a required health check.
+// Nothing would ever mark such an instance as down.
 func (p *Plan) skipUnchecked(ctx context.Context) error {
 	undos := map[servicekey.Ref]instanceUndo{}
 	for i := range p.Changes {
@@ -45,8 +45,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// When a service instance is recreated, the leader deletes any older health check for it. So the undo must write the instance
-		// and its check in the same transaction.
+		// A health check survives if its service instance already exists, or if both are written in one transaction. Otherwise it can
+		// be lost: when an instance is recreated, the leader deletes any older check for it.
 		checkSurvives := instance.Old != nil || u.check != nil && atomic
 		hasCheck := check.New != nil && checkSurvives
 		unchecked[ref] = !hasCheck && needsCheck(instance, check, u.health)
@@ -61,8 +61,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 	return nil
 }
 
-// needsCheck reports whether a service instance must have a health check after the undo. Pass nil as the last argument if the undo does
-// not change the instance's health state.
+// needsCheck reports whether a service instance must have a health check once the given changes are applied. The last argument is nil
+// if the instance's health state does not change.
 func needsCheck(instance, check Change, health *Change) bool {
 	switch {
 	case instance.New == nil:
@@ -71,13 +71,15 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// The service instance will never expire, so it normally needs a health check to detect its failure.
+	// The service instance will never expire, so it normally needs a health check. Find out whether it already exists with neither an
+	// expiry nor a check.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
-	// Do not demand a health check if the instance had neither a check nor an expiry before the undo.
+	// Require a health check, unless the service instance already exists with neither a check nor an expiry.
 	return !hasNeither
 }
 
-// changeOf returns the state of a key before and after the undo. Pass the planned change, or nil if the undo does not touch the key.
+// changeOf returns the state of a key before and after the plan is applied. Pass the planned change, or nil if the plan does not touch
+// the key.
 func (p *Plan) changeOf(ctx context.Context, planned *Change, key []byte) (Change, error) {
 	if planned != nil {
 		return *planned, nil

@@ -57,7 +57,7 @@ const MaxRevisions = revisionsPerQuery
 // Reason is the reason why an undo does not revert a key.
 type Reason string
 
-// Reasons why an undo skips a key. Either the version to restore would have expired by now, or a running client owns the key.
+// Reasons why an undo skips a key: the key's old value would have expired by now, or a running client may own the key.
 const (
 	LeaseEnded Reason = "lease_ended"
 	TTLEnded   Reason = "ttl_ended"
@@ -74,8 +74,8 @@ const (
 	Purged   Reason = "purged"
 	InGap    Reason = "gap"
 	TooLarge Reason = "too_large"
-	// Unverified means that the history has a gap, so it is unknown whether the key was changed again later. [UndoRequest.Force]
-	// overrides both Unverified and [Changed].
+	// Unverified means that the undo cannot tell whether it would overwrite a newer write to the key, because some revisions are
+	// missing from the history. [UndoRequest.Force] overrides both Unverified and [Changed].
 	Unverified Reason = "unverified"
 	// Unchecked: the undo skips the key, because reverting it would leave a service instance without its health check.
 	Unchecked Reason = "unchecked"
@@ -113,11 +113,12 @@ type Plan struct {
 	// Keys that already have this state are not written.
 	Changes []Change
 	Skipped []Skipped
-	// Gaps lists the revision ranges that are missing from the history. They normally prevent the undo, because they may hide changes.
+	// Gaps lists the revision ranges that are missing from the history. A gap normally prevents the undo, because it may hide changes.
 	//
-	// The undo can still proceed if only records of heartbeats, locks and similar keys are missing; see [kv.SeriesBusy].
+	// A gap does not prevent the undo if it affects only frequently written keys, such as heartbeats and locks; see [kv.SeriesBusy].
 	Gaps []kv.HistoryGap
-	// Recorded is false if the history is disabled. The state to restore then comes from the old revisions that the store has in memory.
+	// Recorded reports whether the cluster records a history of changes. If it does not, the undo takes the old values from the
+	// revisions that the store still has in memory.
 	Recorded bool
 	// Progress, if set, is called after each transaction with the number of keys written so far.
 	Progress func(keys int)

@@ -88,8 +88,8 @@ func conflict(changes []change) bool {
 		for len(deletes) > 0 && bytes.Compare(deletes[0].end, c.key) <= 0 {
 			heap.Pop(&deletes)
 		}
-		// A put conflicts with each delete whose range contains its key. For compatibility with etcd, there is one exception: a nested
-		// transaction may delete a key that an earlier nested transaction puts.
+		// Check this put against the deletes whose range contains its key. A delete conflicts if its order() < before. As in etcd, a
+		// put in a nested transaction does not conflict with a delete in a later nested transaction.
 		before := math.MaxInt
 		if c.nested {
 			before = c.op
@@ -102,10 +102,12 @@ func conflict(changes []change) bool {
 	return false
 }
 
-// order returns the sort key of a delete operation in a deleteHeap. Deletes that can conflict with more puts sort first.
+// order returns the sort key of a delete operation in a deleteHeap. Top-level deletes sort first, followed by the deletes of nested
+// transactions in execution order.
 func (c *change) order() int {
 	if c.nested {
-		// A nested delete does not conflict with the puts of earlier nested transactions; see checkDuplicates.
+		// Sort a nested delete by the position of its transaction, because it does not conflict with the puts of earlier nested
+		// transactions; see checkDuplicates.
 		return c.op
 	}
 	return -1

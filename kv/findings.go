@@ -91,7 +91,7 @@ func (o *Overview) details() []Finding {
 	if len(versions) > 1 {
 		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
 	}
-	// Do not report a member as unreachable if it is connected now. Such a report comes from an earlier test, and is outdated.
+	// Drop the findings that call a member unreachable if that member is connected now. They are outdated.
 	return MergeFindings(slices.DeleteFunc(all, func(f Finding) bool {
 		hasReturned := func(m MemberOverview) bool { return m.Name == f.Subject && m.Connected }
 		return (f.Kind == "peer_port" || f.Kind == "unresponsive") && slices.ContainsFunc(o.Members, hasReturned)
@@ -117,8 +117,8 @@ func (m *MemberOverview) Findings() []Finding {
 	if r == nil {
 		return all
 	}
-	// Add this generic message only if the member has not described the problem itself. The member's description is more precise:
-	// DiskFull can also mean too many open files.
+	// Report a full disk, unless the member has sent its own "disk_space" condition. That condition is more precise, because DiskFull
+	// is also set if there are too many open files.
 	if r.DiskFull && !m.hasCondition("disk_space") {
 		all.add("disk_space", name, "free disk space", "the disk of %s is full, so it rejects puts", name)
 	}

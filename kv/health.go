@@ -62,8 +62,8 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = majorityAdvice(silent, h.Voters)
-		// A disaster recovery has created a second cluster from the same data. Do not advise starting the missing voters: if the old
-		// cluster came back, the recovered one would reject writes.
+		// If a member reports a conflict between the original cluster and a recovered copy, do not advise starting the missing voters.
+		// That could revive the original cluster, and the recovered one would then reject writes.
 		if slices.ContainsFunc(o.Members, stoppedByConflict) {
 			h.Next = "select the data to keep before you start further members"
 		}

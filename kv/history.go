@@ -65,7 +65,7 @@ const (
 // HistorySettings are the replicated settings that control how the members record the history of changes.
 type HistorySettings struct {
 	Enabled bool
-	// MaxAge is how long records are retained, in cluster time.
+	// MaxAge is how long history records are retained. Time during which the cluster has no leader does not count; see [Time].
 	MaxAge time.Duration
 	// MaxBytes limits the disk space of the history on each member. The history is also limited to a tenth of the member's file system.
 	// [Series] describes how the space is divided.
@@ -93,8 +93,8 @@ type HistoryStatus struct {
 	// Started is the time of that event, or zero while history is disabled.
 	Start   Revision
 	Started time.Time
-	// Oldest is the time of the oldest key change that this member has recorded, or zero if there is none. It ignores frequent
-	// automatic writes, which are recorded separately; see [SeriesMain].
+	// Oldest is the time of the oldest key change that this member has recorded, or zero if there is none. It covers only ordinary
+	// changes ([SeriesMain]), and not, for example, updates of keys with a lease or TTL.
 	Oldest time.Time
 	// Gaps contains all ranges of revisions for which the journal of this member lacks records, newest first.
 	Gaps    []HistoryGap

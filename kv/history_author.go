@@ -79,7 +79,8 @@ func (a Author) Check() error {
 
 type authorKey struct{}
 
-// authorContext is a context with an author. It needs only one memory allocation per request.
+// authorContext is a context that says who is making a change; see [WithAuthor]. It stores the [Author] by value, so that a request
+// needs only one allocation.
 type authorContext struct {
 	context.Context
 	author Author

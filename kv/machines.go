@@ -39,7 +39,7 @@ func (t *AccessToken) MachineName() string {
 // the name "root" and empty Machine and Creator fields.
 func (t *AccessToken) OfFirstMachine() bool { return t.Name == RootName && t.unrecorded() }
 
-// IsJoinToken reports whether t allows one machine to join the cluster. A join token for n machines is stored as n such access tokens.
+// IsJoinToken reports whether t allows one machine to join the cluster. Inviting three machines, for example, stores three such tokens.
 func (t *AccessToken) IsJoinToken() bool {
 	return strings.HasPrefix(t.Name, JoinTokenPrefix) && t.Expires != 0 && t.isRoot()
 }

@@ -41,8 +41,8 @@ type MemberOverview struct {
 	// Unacknowledged is true if the member does not work properly. Either it fails to receive, store or apply log entries in time, or
 	// it has lost its data directory. Do not count on such a voter for a majority, even if it still sends a [MemberReport].
 	Unacknowledged bool
-	// Fault says why the member does not work properly if Unacknowledged is true, as in "has a full disk". It is empty if the leader runs
-	// an older version that does not report the reason.
+	// Fault is the reason why [MemberOverview.Unacknowledged] is true, such as "has a full disk". It is empty if the leader runs an
+	// older version that does not report the reason.
 	Fault string
 	// Unlinked contains the voters with which this member cannot exchange messages, although both they and this member are working.
 	Unlinked []MemberID
@@ -92,7 +92,8 @@ func (m *MemberOverview) Label() string {
 // MemberReport is the report of a member about itself.
 type MemberReport struct {
 	Status
-	// Zone is the zone with which the member was started. Below feature level 3, the member list has no zones.
+	// Zone is the zone with which the member was started. It is available here even if the cluster is below feature level 3, where the
+	// member list stores no zones.
 	Zone string `json:",omitempty"`
 	// UpTime is the time since the start of the member.
 	UpTime time.Duration

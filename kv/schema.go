@@ -59,8 +59,8 @@ type Violation struct {
 	Rule, Expected string
 	// Warn is true if the violation does not prevent the write.
 	Warn bool
-	// OptionalMap suggests a prefix to delete as a whole when a key cannot be deleted alone. For example, it is "tls/" if the schema
-	// makes that section optional, but requires "tls/cert" within it. It is the longest such prefix, or empty.
+	// OptionalMap is the prefix of the innermost optional map around a key that cannot be deleted alone, or empty. Delete that whole
+	// prefix instead. For example, it is "tls/" if the map "tls" is optional, but must contain "cert" if present.
 	OptionalMap string
 }
 
@@ -73,16 +73,17 @@ func (v Violation) String() string {
 	return text
 }
 
-// SchemaCompiler compiles a schema into a validation function. Package schema has the implementation.
+// SchemaCompiler compiles a schema into a check function. Package schema has the implementation.
 //
-// The function normally receives a put or a deletion of one key. With [Schema.Strict], it receives all keys under the schema's prefix
-// at once, as a transaction of puts. It returns nil for valid input, and is safe for concurrent use.
+// The check function returns nil if its Op is valid, and is safe for concurrent use. The Op is normally a put or a deletion of one key.
+// If [Schema.Strict] is set, the Op is a transaction with one put for each key under the schema's prefix.
 type SchemaCompiler func(Schema) (check func(*Op) *Violation, err error)
 
 // SchemaAdmin manages schemas. Changes need feature level 3 and the [ManageCluster] right. A caller without ManageCluster sees a schema
 // only if it has a permission for keys under the schema's prefix. Reads are linearizable.
 //
-// From feature level 4 on, a write permission that covers only the keys of schemas also allows changes to those schemas.
+// From feature level 4 on, each schema is stored in a key under [ReservedPrefix] + "schemas/". A write permission within that prefix
+// also allows changes to the schemas that it covers. A broader one, such as for all keys, does not.
 type SchemaAdmin interface {
 	// Schemas returns the schemas without their documents, sorted by prefix.
 	Schemas(ctx context.Context) ([]Schema, error)

@@ -6,9 +6,10 @@ import "sync/atomic"
 // watches. The store copies an event once for all handlers that implement this interface.
 type SharedWatchHandler interface {
 	WatchHandler
-	// TakeEvents is called instead of Take for batches that contain events. The events belong to one or more
-	// complete revisions, in revision order. The handler must not modify an event, and must not use the slice
-	// after TakeEvents returns. The result has the same meaning as the result of Take.
+	// TakeEvents is called instead of [WatchHandler.Take] for batches that contain events. If it returns false, the watch ends.
+	//
+	// The events belong to one or more complete revisions, in revision order. The handler must not modify an event, and must not use
+	// the slice after TakeEvents returns.
 	TakeEvents(events []*SharedEvent) (more bool)
 }
 

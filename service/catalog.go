@@ -97,9 +97,9 @@ type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; instance is then nil
 	created  kv.Revision
-	// This copy of the instance is saved when many instances fail at once.
+	// retained is a saved copy of the service instance, or nil. It keeps the instance listed when many instances fail at once.
 	retained *Instance
-	// This copy of the instance is saved when it crashes.
+	// crashed is the description of the service instance that was saved when the instance crashed, or nil.
 	crashed *Instance
 	// checked is the modification revision of the key that stores the health state of the
 	// instance, or 0 if this key does not exist.

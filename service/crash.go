@@ -66,7 +66,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 			if kind != servicekey.Retained && kind != servicekey.Crash {
 				continue
 			}
-			// Delete the key only if it is unchanged, so that a delayed duplicate of this request cannot erase a newer failure.
+			// The key records a failure of a service instance. Delete it only if it is unchanged, so that a delayed duplicate of this
+			// request cannot erase the record of a newer failure.
 			deletion := kv.Txn{Compare: []kv.Compare{unchangedSince(k.Key, k.ModRevision)}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}
 			deletions = append(deletions, kv.Op{Kind: kv.OpTxn, Txn: &deletion})
 		}
@@ -77,7 +78,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		}
 	}
 	found := before.Service(name)
-	// Return the IDs of the failed instances. The deleted keys are no guide to these, because some can belong to healthy instances.
+	// Collect the IDs of the failed instances from the service's earlier state. Do not derive them from the keys deleted above, because
+	// some of those keys can belong to healthy instances.
 	retained := found.filter(func(in *Instance) bool { return in.Retained })
 	for _, in := range slices.Concat(retained, found.Crashed) {
 		ids = append(ids, in.ID)

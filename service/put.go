@@ -92,7 +92,8 @@ func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 		return in, err
 	}
 	host, port, _ := in.Check.Target() // valid after Validate
-	// A health check must not connect to a member's port. The members enforce this themselves; checking it here gives an earlier error.
+	// Reject a service health check that points at a port of a Concord member. The members would refuse to run it anyway, but this
+	// gives an earlier error.
 	if err := target.CheckPort(target.HostsOf(members), host, port); err != nil {
 		return in, invalidf("invalid check: %w", err)
 	}
@@ -135,7 +136,8 @@ func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, err
 
 // hasCheck reports whether a stored service instance has a health check.
 func hasCheck(health, instance kv.KeyValue) bool {
-	// A disabled instance has a health key even if it has no health check.
+	// Look at the value of a disabled instance's health key. The key's presence proves nothing, because it exists even without a health
+	// check.
 	if h := servicekey.ParseHealth(health.Value); h.Disabled {
 		return h.CheckState != ""
 	}
@@ -241,8 +243,8 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	// Test whether the caller may delete the health check. A transaction without conditions never executes
 	// its Failure branch, but the store checks the permissions of both branches.
 	_, err = s.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: r.CheckKey()}}})
-	// If the caller may not delete the health check, delete the instance instead. Once the instance is registered again, the check is
-	// older than the instance, so the leader deletes the check.
+	// If the caller may not delete the health check, delete the service instance, which is about to be written again. The leader then
+	// removes the check, as it does any check that is older than its instance.
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		_, err = s.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: instance.Key, Target: kv.CompareMod, Number: int64(instance.ModRevision)}},
@@ -314,8 +316,8 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	// Require an unchanged key, so that a delayed duplicate of this request cannot delete a later registration with the same lease.
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	// The deregistration has not matched, perhaps because the instance's lease has expired. An expiry is recorded as a crash, so delete
-	// the crash record and the saved copy of the instance.
+	// If the transaction deleted nothing, the service instance's lease may have expired already. An expiry leaves behind a crash record
+	// and a copy of the instance, so delete those.
 	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),

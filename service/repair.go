@@ -13,7 +13,7 @@ import (
 // registered is an instance of a [Registration].
 type registered struct {
 	Instance
-	// At this revision, the instance's key was last known to exist with our lease.
+	// present is the last revision at which the service instance's key was known to exist with our lease.
 	present kv.Revision
 	// deregistered is true after another client has deregistered the instance.
 	deregistered bool
@@ -61,7 +61,8 @@ func (r *Registration) restore(ctx context.Context, in *registered) (err error) 
 		return nil
 	}
 	health := servicekey.HealthValue{State: string(Unknown)}
-	// The instance may have been removed for failing its health check. Register it as Down, so that clients do not use it yet.
+	// If failed health checks may have caused the instance's removal, register it again as Down. Clients then do not use it until it
+	// passes a check.
 	if in.Check != nil && in.Check.RemoveAfter > 0 {
 		health = servicekey.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
 	}

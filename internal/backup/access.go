@@ -56,8 +56,8 @@ func (s *State) Access() (Access, error) {
 // tokens.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a copy without the users, roles, tokens, JWT issuers and login rules. A restore does not take their
-// absence as a revocation.
+// WithoutCredentials returns a copy of a without the users, roles, tokens, JWT issuers and login rules. A restore that uses the copy
+// treats them as unknown, not as revoked.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
@@ -76,12 +76,13 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 	return a, added
 }
 
-// Continues guesses whether this cluster was restored from a backup of the earlier one. Backups do not record that.
+// Continues reports whether a seems to come from a cluster that was restored from a backup of earlier's cluster. This is a guess,
+// because backups do not record where a cluster came from.
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
-	// A shared credential is not enough, because an unrelated cluster can reuse a root token. Also require a huge revision: a restore
-	// derives the first revision from the clock; see [Plan].Now.
+	// A restored cluster has a revision above minClock, because a restore derives the first revision from the clock; see [Plan].Now.
+	// knowsCredential alone would not prove a restore, because an unrelated cluster can reuse a root token.
 	return a.revision > minClock && knowsCredential
 }
 
@@ -96,8 +97,8 @@ func (s *State) TakeAccess(newest Access) error {
 	return nil
 }
 
-// Lacks lists the access rights that are missing in s, compared with a newer state of the cluster. It returns one line of text per
-// credential or role. It omits expired tokens, and the tokens of the cluster's own machines.
+// Lacks lists the credentials and permissions that newest has but s lacks, with one line of text per credential or role. It omits
+// expired tokens, and the tokens of the machines on which the members run.
 func (s *State) Lacks(newest Access, now time.Time) []string {
 	if !s.machine.AuthTables().Enabled() {
 		return nil
@@ -146,8 +147,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		if e.KeepCredentials && later.tables != nil {
 			step.Later = nil
 			later.revoked = nil
-			// If the cluster's secrets were rotated after the backup, revoke the hosts' old root tokens despite KeepCredentials. Such a
-			// token could be used to fetch the new secrets.
+			// If the cluster's secrets were rotated after the backup, revoke the old root tokens of the members' machines, even with
+			// KeepCredentials. Anyone with one of these tokens could otherwise fetch the new secrets.
 			step.Machines = len(later.retired) > ownRetired
 			step.Except = later.tables
 		}

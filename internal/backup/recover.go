@@ -94,8 +94,8 @@ func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err er
 	if done.Member.ClusterID == 0 {
 		return done, errors.New("the member does not belong to a cluster yet; start it without recovery")
 	}
-	// Check that the log exists, because wal.Open would silently create an empty one. The loss could then not be detected: an empty log
-	// is normal for a member that has just joined.
+	// Check for a missing log before calling wal.Open, which would silently create an empty one. A lost log would then look like the
+	// empty log of a member that has just joined.
 	hasLog, err := wal.Exists(fsys, filepath.Join(dir, "wal"))
 	if err != nil {
 		return done, err
@@ -158,7 +158,8 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	now := int64(m.Status().Time)
-	// Remove the other members at a new log position: the next index, and a higher term than this member has ever seen.
+	// Choose the position of the log entry that removes the other members: the next index, and a higher term than this member has ever
+	// seen.
 	at := wal.Position{Index: choice.Last + 1, Term: max(lastTerm, r.log.State().Term, choice.Snapshot.Term) + 1}
 	if err := r.saveBranch(m); err != nil {
 		return err
@@ -215,8 +216,8 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
-// branchesAfter returns the disaster recoveries recorded in branches.json, followed by the new one. Pass the member ID and the state
-// machine from before the new recovery.
+// branchesAfter returns the list of disaster recoveries from branches.json, with next appended. The member ID self and the state
+// machine m must be from before that recovery.
 func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, next memberfile.Recovery) (memberfile.Branches, error) {
 	b, err := memberfile.LoadBranches(fsys, dir)
 	// Treat a damaged file as empty.
@@ -258,8 +259,8 @@ func promotionOf(member kv.Member) (changes []machine.MemberChange) {
 	if !member.Learner {
 		return nil
 	}
-	// Clear the flag NeverVote, which would block the promotion. The member sets the flag again at startup, but stays a voter until
-	// another member can replace it.
+	// Clear NeverVote, because a member with this flag cannot be promoted. It does no harm that the member sets the flag again at
+	// startup: it keeps its vote until another member can replace it.
 	if member.NeverVote {
 		changes = append(changes, machine.MemberChange{Op: machine.PlaceMember, Member: kv.Member{ID: member.ID, Zone: member.Zone}})
 	}

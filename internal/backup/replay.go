@@ -95,7 +95,8 @@ type State struct {
 	conf    *raftpb.ConfState
 }
 
-// Load reads a backup to its end and compares the state hash. The caller must close the result.
+// Load reads a whole backup into memory, and verifies the state against the hash stored in the backup. The caller must close the
+// result.
 func Load(backup io.Reader) (*State, error) {
 	m := machine.New(machine.Options{})
 	meta, err := snapshot.Read(backup, m.Restore)

@@ -243,7 +243,7 @@ func buildDataDir(fsys vfs.FS, dir string, m *machine.Machine, p Plan) (kv.Statu
 	if _, err := snaps.Create(meta, write); err != nil {
 		return kv.Status{}, err
 	}
-	// Only one batch is written to this log, so a small segment file is enough.
+	// Open the WAL with a small segment size, because the restore appends only one batch to it.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return kv.Status{}, err

@@ -21,7 +21,8 @@ type Salvaged struct {
 	Member memberfile.File
 	// Others are the other members of the damaged member's cluster.
 	Others []kv.Member
-	// Credentials are the credentials of the recovered state. Some of them may have been revoked by log entries that are now lost.
+	// Credentials describes the credentials in the recovered state. If the log entry that revoked a credential was lost, that
+	// credential is valid again.
 	Credentials
 	// Damage contains all damage, in the order in which it was found.
 	Damage []error

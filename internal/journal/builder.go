@@ -19,8 +19,8 @@ var errRecordTooLarge = errors.New("a revision is larger than its share of the j
 type builder struct {
 	j    *Journal
 	file vfs.File
-	// This field describes the blocks that are already written to the file. Its summary of their records ([extent]) can be outdated;
-	// [builder.snapshot] computes the current one.
+	// The field "written" describes the blocks that are already in the file. Its [extent] can be outdated; call [builder.snapshot] for
+	// a current description.
 	written segment
 	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with errRecordTooLarge.
 	maxSize int64
@@ -28,7 +28,7 @@ type builder struct {
 	// behind the state machine.
 	skipCompression bool
 	err             error
-	// firstTime is the cluster time of the first record.
+	// firstTime is the time of the first record, according to the cluster's replicated clock.
 	firstTime kv.Time
 	// unsynced is true if the file has changed since the last sync.
 	unsynced bool
@@ -110,7 +110,8 @@ func (b *builder) begin(e *machine.Event, total int) {
 	b.headWritten = false
 }
 
-// writeHead appends the head of the current record (its revision, times and author) to the block that is being built.
+// writeHead appends the head of the current record to the block that is being built. The head says who made the change, when, and at
+// which revision.
 func (b *builder) writeHead() {
 	e, h := b.event, &b.header
 	if len(b.records) == 0 {
@@ -217,8 +218,8 @@ func (b *builder) endRecord(large [][]byte) {
 	}
 }
 
-// writeBlock writes the current block to the file, unless the block is empty. The argument holds any trailing values that were too
-// large to copy into the block's buffer.
+// writeBlock writes the current block to the file, unless the block is empty. The values in "large" were too big to copy into the
+// block's buffer, and are written after the buffered values.
 func (b *builder) writeBlock(large [][]byte) {
 	if b.err != nil || len(b.records) == 0 {
 		return

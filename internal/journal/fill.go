@@ -120,7 +120,7 @@ func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 		return nil, kv.Errorf(kv.FailedPrecondition, "this member does not have the history %x", id)
 	}
 	for _, g := range s.gaps {
-		// Do not report missing records of frequent, automatic writes, such as heartbeats.
+		// Skip expired records, and those in SeriesBusy, which holds frequent writes such as heartbeats.
 		if !g.expired && g.series.Public() != kv.SeriesBusy {
 			missing = append(missing, ListRequest{ID: id, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
 		}
@@ -148,7 +148,8 @@ func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers 
 	mayExist := false // a peer has some of the records, or its answer is unusable
 	for _, p := range peers {
 		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
-		// The peer may not have erased all purged values yet. Copy from it only if this member still knows which values to leave out.
+		// Check that this member still knows all purges (requests to erase old values) that the peer has yet to apply. It must apply
+		// them itself to the files that it copies.
 		_, purgesKnown := h.PurgesAfter(l.Purged)
 		if err != nil || !purgesKnown {
 			mayExist = true
@@ -191,7 +192,7 @@ func (j *Journal) hasRoomFor(size int64) bool {
 func (j *Journal) markExpired(id uint64, g gap) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	// Records must expire in order, so do nothing until all older ones have expired.
+	// Do nothing unless all records before the gap g have expired, because records must expire in order.
 	if j.closed || id != j.progress.ID || j.progress.Expired[g.series].Seq != g.prev.Seq {
 		return
 	}
@@ -218,7 +219,7 @@ func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g
 	j.mu.Lock()
 	h := j.position.History
 	j.mu.Unlock()
-	// The peer may not have completed all purge commands yet. Apply the remaining ones to the copy.
+	// Get the purges (requests to erase old values) that the peer has not applied yet. They must be applied to the downloaded file.
 	purges, complete := h.PurgesAfter(purged)
 	s, err := j.loadSegment(name, id, series)
 	if err != nil || s.empty() {

@@ -30,7 +30,8 @@ func (e *AheadError) Error() string {
 // not detect lost entries within the last millisecond of the log, or lost entries of a history that started after the
 // snapshot. The journal removes their records later, when the state machine announces other records with the same numbers.
 func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
-	// Ignore unreadable journal files, so that the member can still start. They do not prove that the Raft log has lost entries.
+	// Ignore a read error, so that the member can still start. This function looks for proof that the Raft log has lost entries, and an
+	// unreadable journal is no such proof.
 	names, _ := fsys.ReadDir(dir)
 	j := &Journal{fs: fsys, dir: dir}
 	var newest *segment
@@ -53,10 +54,10 @@ func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
 	return &AheadError{File: j.path(newest.name), Revision: newest.last.Revision}
 }
 
-// contradicts reports whether the journal already holds a different record with the same sequence number. This can happen after Raft
-// entries were lost, or a cluster was cloned.
+// contradicts reports whether the journal holds a record that has the sequence number of m, but another revision or time. This can
+// happen after Raft entries were lost, or a cluster was cloned.
 //
-// The caller must then hide the stored record, or an undo could restore wrong values.
+// The caller must then drop that record. Otherwise a user who undoes a change could restore wrong values.
 func (j *Journal) contradicts(series machine.Series, m machine.Mark) bool {
 	stored, found := j.storedMark(series, m.Seq)
 	return found && stored != m
@@ -82,8 +83,8 @@ func (j *Journal) storedMark(series machine.Series, seq uint64) (machine.Mark, b
 	return s.marks[seq-s.marks[0].Seq], true
 }
 
-// readMarks returns the identifiers of all records in one block of the journal: the block in which record number seq ends. It returns
-// nil if the block cannot be read. Reporting that error is left to queries and to [Journal.Verify].
+// readMarks finds the journal block in which record number seq ends, and returns the [machine.Mark] of each record in that block. It
+// returns nil if the block cannot be read; queries and [Journal.Verify] report such errors.
 func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	i := slices.IndexFunc(segments, func(seg *segment) bool { return seg.endsRecord(seq) })
 	if i < 0 {
@@ -115,19 +116,22 @@ func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
 	if err := j.dropAfter(series, kept); err != nil {
 		j.report("cannot remove records of the journal", err)
-		// The wrong records could not be deleted. Stop using all journal files of this kind, so that queries cannot see them.
+		// The wrong records could not be deleted. Forget all segment files of their series, so that queries cannot return these
+		// records.
 		j.series[series].segments = nil
 	}
 }
 
-// dropAfter truncates one class of journal records: it removes the records after the given sequence number. The caller must hold mu.
+// dropAfter removes the journal records of the given [machine.Series] whose sequence numbers are greater than "kept". The caller must
+// hold mu.
 func (j *Journal) dropAfter(series machine.Series, kept uint64) error {
 	s := &j.series[series]
 	s.marks = nil
 	if s.active != nil && s.active.last().Seq > kept {
 		j.seal(series)
 	}
-	// Apply pending purges while rewriting the files. A Purge call that is already running would miss the new files.
+	// Get the pending purges (requests to erase old values), and apply them while rewriting the files below. A Purge call that is
+	// already running would miss the rewritten files.
 	purges, _ := j.position.History.PurgesAfter(j.progress.Purged)
 	for _, seg := range s.segments {
 		if seg.last.Seq <= kept {

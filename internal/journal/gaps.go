@@ -18,15 +18,15 @@ type gap struct {
 
 func (g *gap) records() int64 { return int64(g.last.Seq - g.prev.Seq) }
 
-// gaps returns the ranges of records that are missing from the journal, oldest first. It checks only one class of records; see
-// [machine.Series].
+// gaps returns the ranges of records that are missing from one series of the journal, oldest first. A series is a class of records,
+// such as the administrative changes.
 func (j *Journal) gaps(series machine.Series) (gaps []gap) {
 	s := &j.series[series]
 	expired := j.progress.Expired[series]
 	end := j.position.Last[series]
 	covered := machine.Mark{Revision: j.position.History.Start} // the records up to this one are stored, or in a listed gap
 
-	// This function is called for each run of stored records. It notes any records that are missing before that run.
+	// visit adds to gaps any records that are missing before a segment. The arguments are the bounds of that segment.
 	visit := func(prev, last machine.Mark) {
 		if prev.Seq > end.Seq { // during a replay, the journal can be ahead of the state machine
 			prev = end
@@ -144,7 +144,7 @@ func (s *snapshot) affects(g *gap, scope Scope) bool {
 	if scope == nil || !g.series.OfQuotas() {
 		return true
 	}
-	// The missing records concern only keys with a storage quota. Check whether any queried key had a quota at that time.
+	// This gap affects only keys that had a storage quota. Check whether the scope includes a prefix that had a quota during the gap.
 	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
 		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last
 		return duringGap && scope(p.Prefix)

@@ -46,10 +46,10 @@ func (b *keyBound) less(other *keyBound) bool { return bytes.Compare(b[:], other
 
 // extent describes which revisions, times and keys a history file (segment), or one block in it, covers.
 type extent struct {
-	// These mark the last record that ends before this block or segment, and the last one that ends inside it. They are equal if no
-	// record ends inside it.
+	// The field "prev" identifies the newest record that ends before this block or segment. The field "last" identifies the newest
+	// record that ends inside it, or equals prev if there is none.
 	prev, last machine.Mark
-	// top is the highest revision in this block or segment. A record that continues in the next block counts too.
+	// top is the highest revision of any record in this block or segment, including a record that continues in the next block.
 	top              kv.Revision
 	minWall, maxWall int64    // range of the wall-clock times, in milliseconds
 	low, high        keyBound // range of the keys
@@ -86,8 +86,8 @@ type part struct {
 // header describes a block.
 type header struct {
 	extent
-	// If this block starts in the middle of a record, this is the number of that record's key changes in earlier blocks. Otherwise it
-	// is 0.
+	// The field "before" is used when a record spans several blocks. It counts the key changes of this block's first record that are
+	// stored in earlier blocks, and is 0 if the record starts here.
 	before          uint32
 	records, values part
 	// offset is the position of the header in its file. It is not stored.

@@ -26,9 +26,9 @@ type Journal struct {
 	feed *machine.Feed
 	log  *slog.Logger
 
-	// rewriting is held while a segment is replaced or copied. Lock it before mu.
+	// This mutex is held while a segment is rewritten or copied. Lock it before mu.
 	rewriting sync.Mutex
-	// lastVerified is the name of the segment that Verify has examined last. The mutex rewriting guards it.
+	// lastVerified is the name of the segment that Verify examined last. It is guarded by Journal.rewriting.
 	lastVerified string
 
 	// mu is held while records are written.
@@ -45,7 +45,7 @@ type Journal struct {
 	// disables records when and by whom the history was disabled. It is the content of the file disabled.json. Its elements are
 	// immutable.
 	disables []machine.Disable
-	// reportReset is the cluster time at which Expire has last cleared lastReport, so that the same warning can be logged again.
+	// reportReset is when [Journal.Expire] last cleared the field lastReport. Clearing it allows the same warning to be logged again.
 	reportReset kv.Time
 
 	lastNumber     atomic.Uint64 // highest number in the name of a segment file
@@ -58,11 +58,10 @@ type Journal struct {
 type series struct {
 	// segments is sorted and has no overlaps. Queries share the slice, so it is replaced instead of modified.
 	segments []*segment
-	// This builder writes the unfinished segment file, or is nil. During a replay of the Raft log, that file is not necessarily the
-	// newest one.
+	// active builds the segment file that is being written, or is nil. While the Raft log is replayed, finished segments may contain
+	// newer records than this one.
 	active *builder
-	// marks is a cache for the method storedMark. It contains the sequence numbers, revisions and times of the records in the most
-	// recently read block.
+	// marks caches the sequence number, revision and times of each record in the file block that [Journal.storedMark] read last.
 	marks []machine.Mark
 }
 
@@ -130,7 +129,8 @@ func (s *series) bytes() (n int64) {
 	return n
 }
 
-// Close writes and syncs the records that are still queued in the feed, and closes the files. The state machine must still be open.
+// Close writes and syncs the records that the state machine has queued for the journal, and closes the files. The state machine must
+// still be open.
 func (j *Journal) Close() {
 	j.Sync()
 	j.mu.Lock()

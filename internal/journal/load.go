@@ -76,7 +76,8 @@ func (j *Journal) load(id uint64) {
 	}
 }
 
-// adopt registers the segment files that were found on disk for one class of journal records.
+// adopt adds segment files that were found on disk to the given series. A series is a separately stored part of the journal, such as
+// the administrative changes.
 func (j *Journal) adopt(series machine.Series, list []*segment) {
 	slices.SortFunc(list, func(a, b *segment) int {
 		return cmp.Or(cmp.Compare(a.prev.Seq, b.prev.Seq), cmp.Compare(b.last.Seq, a.last.Seq), cmp.Compare(a.name, b.name))
@@ -84,7 +85,8 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 	s := &j.series[series]
 	end := uint64(0) // the last record of the adopted segments
 	for _, seg := range list {
-		// A crash during a rewrite can leave two files with the same records. Keep the original, and delete the copy.
+		// Delete a segment whose records overlap those of the previous segment. It is a copy, left by a crash while the original file
+		// was being rewritten.
 		if seg.prev.Seq < end {
 			j.remove(seg.name)
 			continue
@@ -171,8 +173,8 @@ func (r *reader) scanHeaders() (headers []header, err error) {
 		}
 		h, ok := parseHeader(data, r.id, offset)
 		complete := ok && h.end() <= r.size
-		// The file's footer contains copies of the block headers. If the footer is damaged, this scan could mistake a copy for a new
-		// block. So require that each block has newer records than the previous one.
+		// Check that this block has newer records than the previous one. This keeps the scan from mistaking the file's footer, which
+		// repeats all block headers, for further blocks.
 		inOrder := headers == nil || h.after(&headers[len(headers)-1])
 		if complete && inOrder {
 			headers = append(headers, h)

@@ -94,7 +94,8 @@ func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
 		return false
 	}
-	// The read reconstructs old keys by undoing all changes from p.base back to p.Revision.
+	// Check whether the missing records overlap the changes that the read must undo. The read starts with the keys in memory, at
+	// revision p.base, and works back to p.Revision.
 	return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
 }
 

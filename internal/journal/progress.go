@@ -16,13 +16,13 @@ type progress struct {
 	ID uint64 `json:"id,string"`
 	// Purged is the number of purge commands that this member has completed, by removing the purged values from all segments.
 	Purged uint64 `json:"purged"`
-	// Expired identifies the newest record that was deleted because of the age or size limit. It has one element per class of records
-	// ([machine.Series]).
+	// Expired identifies the newest history record that was deleted because of the age or size limit. The history is divided into parts
+	// ([machine.Series]), and Expired has one mark for each part.
 	Expired machine.Marks `json:"expired"`
 }
 
-// loadProgress reads the journal's state file, which says how many purges are complete and which records have expired. The result is
-// empty if the file is missing, is invalid, or has a different history ID.
+// loadProgress reads the file that records which history records have been purged or have expired. It returns no progress if the file
+// is missing or invalid, or if the ID in the file differs from id.
 func (j *Journal) loadProgress(id uint64) progress {
 	var p progress
 	f, err := j.fs.OpenFile(j.path(stateName), os.O_RDONLY)

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Purged returns how many purge commands this member has completed on disk. It returns 0 if id is not the journal's current
-// [machine.History.ID].
+// Purged returns how many purges (requests to erase values from the history) this member has completed on disk. It returns 0 if id is
+// not the journal's current [machine.History.ID].
 func (j *Journal) Purged(id uint64) uint64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -62,7 +62,8 @@ func (j *Journal) finishPurge(h *machine.History) error {
 	if err := j.removeUnused(); err != nil {
 		return err
 	}
-	// Without this sync, a deleted file could reappear after a power failure, and its values would never be erased.
+	// Sync the directory to make the file deletions durable. A deleted file could otherwise reappear after a power failure, with values
+	// that were meant to be erased.
 	if err := j.fs.SyncDir(j.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -70,8 +71,8 @@ func (j *Journal) finishPurge(h *machine.History) error {
 	return j.saveProgress()
 }
 
-// purge removes purged values from the disk by rewriting the segment files that contain them. The last argument is the number of purge
-// commands to skip, because they are already complete.
+// purge rewrites the segment files to erase the values that users have asked to remove from the history. The argument done is the
+// number of such requests that are already complete.
 func (s *snapshot) purge(ctx context.Context, done uint64) error {
 	j := s.j
 	purges, complete := s.History.PurgesAfter(done)
@@ -79,8 +80,8 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 		if seg.series == machine.Admin {
 			continue
 		}
-		// The state machine may have forgotten which values an old, unfinished purge must erase. In that case, delete every file that
-		// is old enough to contain them.
+		// The state machine remembers only the latest requests to erase values. If an unfinished request was forgotten, its keys are
+		// unknown, so discard every segment that is old enough to contain their values.
 		discard := !complete && seg.prev.Revision < s.History.Forgotten
 		found, err := s.hasValues(ctx, seg, purges)
 		if err != nil {
@@ -127,7 +128,8 @@ func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine
 			}
 		}
 		scan.close()
-		// If the file ends with an incomplete record, assume that this record holds values to erase. The scan above has skipped it.
+		// The scan above skips an incomplete record at the end of the segment. If there is one, assume that it contains a value that
+		// must be erased.
 		found = found || seg.top > seg.last.Revision
 	}
 	return found, err

@@ -21,8 +21,8 @@ const pageBlocks = 2048
 // members.
 type cursor struct {
 	revision kv.Revision
-	// If the page starts at an administrative change, such as a new user, this is the sequence number of that change. Otherwise it is
-	// 0.
+	// admin is the sequence number of the administrative record at the cursor, such as the creation of a user. It is 0 if the cursor
+	// points to a change of keys.
 	admin uint64
 	// position is the index of the first key change to return from the history record. One record can have more changes than fit into
 	// one page of results.
@@ -63,8 +63,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed is the journal position at which an earlier user or token gave up the caller's name. Only later records can count as
-	// the caller's own.
+	// The caller's name may have belonged to another user or token before. nameFreed is the journal position at which the name became
+	// free. Only later records can be the caller's own.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage
@@ -135,7 +135,8 @@ func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 func seriesFor(q *kv.HistoryQuery) kv.Series {
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
 	requestsOwnAdmin := q.Own && q.Series&kv.SeriesAdmin != 0
-	// Outside an audit, callers see only their own administrative actions, such as creating a user.
+	// An audit query may read all administrative records, such as the creation of a user. Any other query may read only those of the
+	// caller's own actions.
 	mayReadAdmin := q.Audit || requestsOwnAdmin
 	selectsOnlyKeys := len(q.Key) > 0 || q.OnlyDeletions
 	if !mayReadAdmin || selectsOnlyKeys {
@@ -144,8 +145,8 @@ func seriesFor(q *kv.HistoryQuery) kv.Series {
 	return series
 }
 
-// reached reports whether the missing history records in g could belong to the current page of query results. The second argument is
-// the revision at which this page ends.
+// reached reports whether the current page of query results may be incomplete because of g, a gap in the recorded history. end is the
+// revision at which the page ends.
 func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	f := q.filter
 	from := max(g.From, end)
@@ -167,8 +168,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	if f.revisions == nil || g.Series == kv.SeriesAdmin {
 		return true
 	}
-	// Each revision is stored in a single record, so a revision that was found is complete. Only the other requested revisions can be
-	// affected by missing records.
+	// Collect the revisions that the query has found. A gap in the history cannot affect them, because each revision is stored in a
+	// single record.
 	found := map[kv.Revision]bool{}
 	for i := range q.page.Records {
 		if r := &q.page.Records[i]; r.Admin == nil {
@@ -362,7 +363,7 @@ func (q *query) decodeAuthor(raw []byte) bool {
 	return q.authorMatches
 }
 
-// selects reports whether the query selects the records of the author a.
+// selects reports whether a, the author of a recorded change, passes the query's filters Author and Own.
 func (q *query) selects(a *kv.Author) bool {
 	if q.Author != "" && !q.viewer.names(q.Author, a) {
 		return false

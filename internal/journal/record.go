@@ -193,7 +193,8 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	if d.failed || len(b.records) == 0 {
 		return false
 	}
-	// The header must name the last record that ends in this block. A record that continues in the next block does not count.
+	// Check that h.last identifies the last record that ends in this block. If the block is open, its final record continues in the
+	// next block and does not count.
 	if h.open() {
 		return e.Prev == h.last
 	}

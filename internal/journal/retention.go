@@ -77,8 +77,8 @@ func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 			*expired = oldest.last
 		}
 	}
-	// Ranges of missing records (gaps) expire after maxAge, like stored records. [Journal.Fill] then stops trying to copy the missing
-	// records from other members.
+	// Also expire the gaps (ranges of missing records) that are older than maxAge, so that [Journal.Fill] stops asking other members
+	// for them.
 	for _, g := range j.gaps(series) {
 		if now.Sub(g.last.Time) > maxAge && g.last.Seq > expired.Seq {
 			*expired = g.last
@@ -141,7 +141,7 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 
 // nextToShrink returns the group of journal files from which [Journal.Shrink] should delete next, or nil.
 func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
-	// Start with the keys that have a quota, so that their history cannot push out that of other keys.
+	// Delete the history of keys under a quota first, so that it cannot take disk space away from the history of other keys.
 	for _, series := range []machine.Series{machine.QuotaBusy, machine.QuotaMain} {
 		if s := &j.series[series]; s.bytes() > 0 {
 			return s
@@ -159,7 +159,7 @@ func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
 	return oldest
 }
 
-// oldestTime returns the cluster time of the last record in the oldest segment. s must not be empty.
+// oldestTime returns the timestamp of the last record in the oldest segment file. s must not be empty.
 func (s *series) oldestTime() kv.Time {
 	if len(s.segments) > 0 {
 		return s.segments[0].last.Time

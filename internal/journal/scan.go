@@ -128,8 +128,8 @@ func (s *scanner) nextSegment() (err error) {
 // errStop ends [scanner.changes] without an error.
 var errStop = errors.New("stop")
 
-// changes yields the matching key changes of the current record, in order, starting at the given position. Each comes with its block
-// and that block's number.
+// changes calls yield for each key change in the current record that matches the filter, in order, starting at position "from". A
+// record can span several blocks of the file, so yield also receives the change's block and its number.
 func (s *scanner) changes(from int, yield func(b *block, i, position int, c *change) error) error {
 	table := s.reader.table
 	seq := s.record.Mark.Seq

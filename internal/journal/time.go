@@ -62,8 +62,8 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext returns a [GapError] if revision rev+1 may be missing from the journal. Without that revision, it is unknown how long rev
-// was current.
+// checkNext returns a [GapError] if the next revision, rev+1, may be missing from the journal. The time of rev+1 is needed to tell when
+// rev stopped being the current revision.
 func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
 		if g.series == machine.Admin || g.records() == 1 { // the time of the last record in a gap is known
@@ -82,7 +82,8 @@ func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) 
 				return err
 			}
 			inOtherSeries := next != 0
-			// Tolerate the missing records if their revisions are compacted. A read then reports the affected keys as unknown.
+			// Ignore the gap g in the journal if revision rev+1 was found outside it. Also ignore g if its revisions are compacted,
+			// because a read then reports the affected keys as unknown.
 			if inOtherSeries || g.last.Revision <= s.j.feed.CompactRevision() {
 				continue
 			}

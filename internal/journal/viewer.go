@@ -14,13 +14,14 @@ import (
 type Viewer struct {
 	// Author identifies who sent the query. It is needed to select only that caller's changes; see [kv.HistoryQuery.Own].
 	Author kv.Author
-	// Created is when the caller's access token was created, or 0. Earlier changes do not count as the caller's own.
+	// Created is when the caller's access token was created, or 0. Changes before this time are not attributed to the caller.
 	//
-	// It is passed in because the journal may no longer contain the token's creation.
+	// The query cannot look this time up, because the recorded history may not reach back that far.
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
-	// Scope selects the keys for which missing history is worth reporting. It applies only to queries without a key range.
+	// Scope says which key prefixes the caller can read, so that a query need not warn about missing history of other keys. A query
+	// with a key range uses that range instead.
 	Scope Scope
 	// Addresses is true if the caller may see the network addresses of the clients that made the changes.
 	Addresses bool
@@ -60,8 +61,8 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor returns the journal position before which the caller's name may have belonged to another user or token. It returns zero
-// if there is none.
+// predecessor finds where in the journal a user with the caller's name was deleted, or a token with that name was created. Earlier
+// changes under this name may be someone else's. It returns zero if there is no such record.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()

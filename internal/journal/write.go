@@ -19,8 +19,8 @@ func (j *Journal) drain() {
 	if j.closed {
 		return
 	}
-	// Process only the batches that are queued now, so that the loop ends even under constant writes. Call Take at least once: even
-	// with an empty queue, it can report that the state machine has advanced.
+	// Process only the batches that are queued now, so that the loop ends even under constant writes. Run at least one iteration,
+	// because even an empty feed reports how far the state machine has advanced.
 	for left, _ := j.feed.Waiting(); ; left-- {
 		batch, position := j.feed.Take()
 		if batch != nil {
@@ -40,7 +40,8 @@ func (j *Journal) drain() {
 	j.publishStats()
 }
 
-// moveTo records that the journal has processed all changes up to the position p. It deletes stored records if they disagree with p.
+// moveTo records that the journal has processed all changes up to the position p. The position also identifies the newest records. If
+// the stored records differ from those, moveTo deletes the stored ones.
 func (j *Journal) moveTo(p machine.FeedPosition) {
 	if j.position.History == nil {
 		j.loadDisables()
@@ -51,11 +52,11 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 	before := j.position
 	j.position = p
 	for series := range machine.SeriesCount {
-		// The state machine can jump ahead, for example by loading a snapshot. Check that the journal agrees with it on the newest
-		// record.
+		// Check whether the state machine's newest history record contradicts the stored record with the same sequence number. The
+		// check is needed because the state machine can jump ahead, for example by loading a snapshot.
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
-			// The journal disagrees with the state machine about one record. Older ones may be wrong too, so delete all records of this
-			// kind.
+			// One stored history record contradicts the state machine. Older records may be wrong too, so drop the whole series of
+			// records to which it belongs.
 			j.dropContradicted(series, 0)
 		}
 	}
@@ -72,8 +73,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	if cannotStore || expired || s.has(e.Mark.Seq) {
 		return
 	}
-	// Replaying the Raft log can bring back values that were already purged from the journal. So the purges that came after this event
-	// must run again.
+	// Check whether this event is older than a purge (a deletion of values from the history) that has already run. Replaying the event
+	// can bring the deleted values back, so that purge must run again.
 	if h.PurgeCount < j.progress.Purged {
 		j.progress.Purged = h.PurgeCount
 		if err := j.saveProgress(); err != nil {
@@ -82,15 +83,15 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 		}
 	}
 	tooLarge := j.appendRecord(batch, e, skipCompression, 0)
-	// Store the record without its values if it is too large for every member. If it exceeds only this member's own limit, skip it,
-	// because other members can store it in full.
+	// If the record is too large under the cluster-wide size limit (h.MaxBytes), store it without its values. A member with a lower
+	// limit of its own skips the record instead, because other members may store it in full.
 	if tooLarge && !j.failed && j.limit() == h.MaxBytes {
 		j.appendRecord(batch, e, skipCompression, kv.ValueTooLarge)
 	}
 }
 
-// appendRecord appends an event to the current history file. To write the keys without their values, pass the reason as the last
-// argument. Otherwise pass 0.
+// appendRecord appends an event to the current history file. If the parameter omit is not 0, the keys are written without their values,
+// and omit is stored as the reason.
 func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompression bool, omit kv.Omission) (tooLarge bool) {
 	s := &j.series[e.Series]
 	h := j.position.History
@@ -148,7 +149,8 @@ func (j *Journal) fail(err error) {
 	j.report(gapMessage, err)
 }
 
-// seal finishes the current segment file for one class of records: it writes the footer and closes the file.
+// seal writes the footer of the current segment file of a series, and closes the file. A series is one class of history records, such
+// as ordinary key changes.
 func (j *Journal) seal(series machine.Series) {
 	s := &j.series[series]
 	if s.active == nil {

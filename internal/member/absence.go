@@ -39,8 +39,8 @@ const gapMemory = 10
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
 	s := a.node.replica.Status()
-	// Like the autopilot, treat a failing member as absent. Ignore s.Failing until the first contact with a leader, because it is
-	// always true at startup.
+	// A failing member counts as having no contact with the leader, as it does for the autopilot. Skip this check before the first
+	// contact, because s.Failing is always true at startup.
 	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}

@@ -26,8 +26,8 @@ func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, erro
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
 	n.endConflict(m)
-	// Note if a voter has come back without its data, because that can explain a lost quorum. Do this before the linearizable read
-	// below, which needs a quorum.
+	// Check whether the joining member is a voter that has lost its data, and record this as a possible cause of a lost quorum. This
+	// must precede the linearizable read below, which fails without a quorum.
 	for _, other := range n.machine.Members() {
 		takesItsPlace := other.ID != m.ID && other.Name == m.Name && membership.SharesAddr(other, m)
 		if takesItsPlace && !other.Learner {

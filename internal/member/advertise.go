@@ -46,8 +46,8 @@ func (w wildcards) replace(addrs ...string) (all []string, _ error) {
 	return all, nil
 }
 
-// provisional returns the loopback addresses that this member advertises in place of a wildcard such as 0.0.0.0. Loopback is the
-// fallback for a machine that has no network.
+// provisional returns the loopback addresses that this member advertises in place of a wildcard such as 0.0.0.0. They are only a
+// provisional choice, made because the host had no network.
 func (w wildcards) provisional() (addrs []netip.AddrPort) {
 	for _, replacements := range w.replaced {
 		for _, text := range replacements {

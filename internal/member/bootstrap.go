@@ -60,8 +60,8 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 // joinsDirectly reports whether this member joins an existing cluster without running the bootstrap protocol. Whether it may form a new
 // cluster is decided separately, in newBootstrapper.
 func (n *Node) joinsDirectly(id memberfile.File) bool {
-	// A former member must take part in the bootstrap, to tell new processes that the cluster already exists. While the cluster is
-	// down, they could otherwise form an empty one with the same name.
+	// A former member of a named cluster must run the bootstrap protocol, to tell new processes that the cluster exists. If nobody told
+	// them during an outage, they could form an empty cluster with the same name.
 	wasInNamedCluster := id.JoinOnly && n.cfg.Cluster.Name != ""
 	if wasInNamedCluster {
 		return false

@@ -151,8 +151,8 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	})
 }
 
-// endConflict forgets that this cluster is in conflict with another cluster at the peer addresses of m. It is called when m has
-// discarded the other cluster's data to join this one.
+// endConflict forgets the conflicting cluster that was seen at the peer addresses of m. It is called when m has discarded that
+// cluster's data to join this cluster.
 func (n *Node) endConflict(m kv.Member) {
 	n.histories.Rejoins(m.PeerAddrs)
 	c := &n.conflicts
@@ -195,8 +195,8 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A conflicting cluster that no longer responds may still hold different data. So a sole voter must not forget it until an operator
-	// sets KeepData.
+	// Forget the conflicting clusters that have stopped responding. If this member is the only voter, wait until an operator sets
+	// KeepData, because those clusters may still hold different data.
 	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}
@@ -305,16 +305,16 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	return time.After(conflictExpiry / 10)
 }
 
-// saveMismatch records in member.json whether this member is quarantined or conflicts with another cluster. This allows the next start
-// with Config.Rejoin to discard the member's data.
+// saveMismatch records in member.json whether this member is quarantined or conflicts with another cluster. If it has recorded either,
+// a restart with Config.Rejoin discards the member's data.
 func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()
 	reason, reject, _ := n.duplicates()
 	undecided := reason != "" && !n.cfg.KeepData
 	hasConflict := reject || undecided
-	// A recorded conflict lets the option Rejoin discard the data at the next start. If Rejoin is already set, do not record the
-	// conflict, or an ordinary restart would lose the data.
+	// Record the conflict only if Rejoin is not set yet. A member that starts with both Rejoin and a recorded conflict discards its
+	// data, and an ordinary restart must not cause that.
 	recordsConflict := hasConflict && !n.cfg.Rejoin
 	lostIndex := n.replica.Status().LostIndex
 	mismatch := recordsConflict || n.differs()
@@ -353,7 +353,8 @@ func (n *Node) searchConflict(ctx context.Context) error {
 func (n *Node) checkCopy(a discovery.Announcement) {
 	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
-	// The announcement may just be old, so check whether a process really responds.
+	// Contact the announced addresses to check that a second process with this member's ID really runs. The discovery announcement
+	// could be outdated.
 	for _, addr := range a.PeerAddrs {
 		b, err := n.identify(ctx, addr)
 		self := n.discovery.Self()

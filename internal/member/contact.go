@@ -16,8 +16,8 @@ import (
 // contactMessage carries a member's status ([contacts.Card]) to another member. Requests and responses both have this type.
 type contactMessage struct {
 	Card *contacts.Card `json:"contact"`
-	// Introduction contains the sender's peer addresses. It is set only if the sender runs with the option OperatorManaged. Such a
-	// sender leaves Card empty.
+	// Introduction contains the sender's peer addresses. A member that runs with the option OperatorManaged sends this field instead of
+	// the field Card.
 	Introduction *introduction `json:"introduction,omitempty"`
 }
 
@@ -120,14 +120,14 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 	}
 }
 
-// acceptIntroduction passes the sender's peer addresses to the transport, if it is safe to connect to the sender.
+// acceptIntroduction handles a message in which a peer introduces itself, by passing the peer's addresses to the transport.
 func (n *Node) acceptIntroduction(from *introduction) {
 	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
 	if from.Cluster != n.machine.Cluster() {
 		return
 	}
-	// Ignore a sender that does not know of all member removals. It may be left over from before a disaster recovery, and could
-	// overwrite the recovered data with its snapshot.
+	// Ignore the sender if its list of removed members lacks one of ours. It may belong to the cluster from before a disaster recovery,
+	// and its snapshot could overwrite the recovered data.
 	lacksRemoval := slices.ContainsFunc(n.machine.RemovedIDs(), isUnknown)
 	if lacksRemoval || n.machine.Removed(from.Member) {
 		return
@@ -149,8 +149,8 @@ func (n *Node) listedAddrs(id kv.MemberID) []string {
 // of the original cluster.
 const firstContactTimeout = 2 * time.Second
 
-// searchHistories checks whether the original cluster still runs after a disaster recovery. It is called during startup, so that the
-// recovered member finds that cluster before accepting writes.
+// searchHistories checks, after a disaster recovery, whether the original cluster is still running with its own history of writes. It
+// is called during startup, before the recovered member accepts writes.
 func (n *Node) searchHistories(ctx context.Context) {
 	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
 		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)
@@ -159,13 +159,14 @@ func (n *Node) searchHistories(ctx context.Context) {
 	}
 }
 
-// seekOtherHistory configures this member to join the other side of a cluster that a disaster recovery has split. Call it when the
-// member discards its own data.
+// seekOtherHistory is for a cluster that a disaster recovery has split into two clusters with different histories. It configures this
+// member to join the other one. Call it when the member discards its own data.
 func (c *Config) seekOtherHistory() {
 	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
 	for _, o := range saved.Others {
 		if c.Cluster.Name != "" {
-			// Add the other cluster's addresses as seeds, because the configured seeds may not lead to it.
+			// Add the other cluster's addresses to those that this member contacts to find a cluster. The configured addresses may not
+			// lead to that cluster.
 			c.Cluster.SeedAddrs = slices.Concat(c.Cluster.SeedAddrs, o.Addrs)
 			c.Cluster.JoinOnly = true
 		}

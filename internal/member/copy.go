@@ -44,11 +44,12 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 	})
 }
 
-// isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member.
+// isOriginal reports whether the process at addr is the member from which this data directory was copied. The two must agree on the
+// member ID, the cluster ID and the last disaster recovery.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	if n.cfg.OperatorManaged {
-		// A cluster with a single member may result from a disaster recovery, so never treat it as an accidental copy. With
-		// OperatorManaged, there is no better test, because peers do not report recoveries.
+		// Never treat the only member of a cluster as an accidental copy, because a disaster recovery also leaves a single member. With
+		// OperatorManaged, peers do not report recoveries, so the two cases look the same.
 		if len(n.machine.Members()) <= 1 {
 			return false
 		}
@@ -71,8 +72,8 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 func (n *Node) snapshotNewAddrs(ctx context.Context) {
 	listed := n.listedAddrs(n.id)
 	hasMoved := len(n.snapshotAddrs) > 0 && !slices.Equal(listed, n.snapshotAddrs)
-	// Someone may start a copy of this data directory. The copy uses the addresses in the snapshot to check whether the original still
-	// runs.
+	// Save the member's new addresses in a snapshot. If someone copies this data directory and starts the copy, it contacts these
+	// addresses to detect that the original is still running.
 	if hasMoved {
 		if _, err := n.replica.Snapshot(ctx); err != nil {
 			n.log.Info("cannot take a snapshot with the new addresses of this member", "error", err)
@@ -91,8 +92,8 @@ func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 	return r.Card
 }
 
-// successorRuns reports whether this member is already running elsewhere under a new ID. If so, this data directory is only a copy. The
-// last argument is the identity with which this process would rejoin.
+// successorRuns reports whether a successor of this member is running: a process that has rejoined the cluster with the same name and a
+// new ID. If so, this data directory is only a copy. The argument "next" is the identity with which this process would rejoin.
 func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool {
 	n := s.node
 	name := cmp.Or(n.cfg.Name, next.Name)
@@ -157,8 +158,8 @@ func (n *Node) storedAddrs(id kv.MemberID) []string {
 // copyMark returns the path of a file that marks this data directory as a copy of another one.
 func (n *Node) copyMark(id memberfile.File) string {
 	branches, _ := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir) // the start reports a damaged file
-	// The file name contains the member ID and the ID of the last disaster recovery. So the file no longer counts once the data is
-	// replaced or recovered.
+	// Name the marker file after the member ID and the last disaster recovery. Replacing or recovering the data then changes the name,
+	// so an old marker is ignored.
 	return filepath.Join(n.cfg.Dir, fmt.Sprintf("copy-of-%x-%x", id.ID, lastRecovery(branches.Recoveries)))
 }
 
@@ -168,8 +169,7 @@ func (n *Node) recordCopy(id memberfile.File) error {
 	return errors.Join(copyError(mark), vfs.ReplaceFile(n.cfg.Hooks.Files, mark, nil))
 }
 
-// checkNoCopy returns errCopy if this data directory is marked as a copy. An earlier start sets the mark if it finds that the original
-// member still runs.
+// checkNoCopy returns errCopy if an earlier run has marked this data directory as a copy of a running member's directory.
 func (n *Node) checkNoCopy(id memberfile.File) error {
 	mark := n.copyMark(id)
 	f, err := n.cfg.Hooks.Files.OpenFile(mark, os.O_RDONLY)

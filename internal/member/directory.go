@@ -59,7 +59,8 @@ func dirError(action string, err error) error {
 	return fmt.Errorf("%s: %w%s", action, err, next)
 }
 
-// corruptionError is like dataLossError if err describes a damaged file. It returns other errors unchanged.
+// corruptionError turns an error about a damaged file into a [kv.DataLoss] error with advice for the operator. It returns other errors
+// unchanged.
 func (n *Node) corruptionError(err error) error {
 	if !replica.IsDamage(err) {
 		return err
@@ -69,7 +70,8 @@ func (n *Node) corruptionError(err error) error {
 
 // dataLossError gives err the code [kv.DataLoss], and adds advice for the operator.
 func (n *Node) dataLossError(err error) error {
-	// A damageError tells the caller that the peers may be able to replace the data.
+	// If this member has peers, wrap err in a damageError. That type tells the caller that a fresh copy of the data from the peers may
+	// repair this member.
 	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
 		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",
 			&damageError{error: err})

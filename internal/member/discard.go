@@ -27,12 +27,12 @@ func (s *startup) discard(d start.Decision) *discardError {
 	old := s.facts.File
 	e := &discardError{
 		error: s.cause(d.State), message: "the data directory cannot be used; renaming it",
-		// The member needs a new ID, because it loses its Raft votes and log. JoinOnly keeps it from forming a second cluster while its
-		// peers are unreachable.
+		// Give the member a new ID, because its Raft vote and log are discarded with its data. JoinOnly keeps it from forming a second
+		// cluster while its peers are unreachable.
 		cluster: old.ClusterID, automatic: d.Automatic, next: memberfile.File{ID: membership.RandomID(), JoinOnly: true},
 	}
-	// A member that rejoins automatically keeps its name. It also keeps the saved addresses of the other members, because all
-	// addresses in its configuration may be outdated.
+	// If the member rejoins by itself, after a removal or damage to its data, keep its name. Also save the other members' addresses,
+	// because those in its configuration may be outdated.
 	switch {
 	case d.State == start.RemovedWhileAbsent:
 		e.message = "the cluster removed this member while it was absent; joining with a new member ID"
@@ -50,7 +50,8 @@ func (s *startup) discard(d start.Decision) *discardError {
 	return e
 }
 
-// discardData sets the member's data aside, and logs the reason e. All code that discards a member's data goes through this function.
+// discardData moves the member's data to another directory, so that the member starts again without data. It logs e as the reason.
+// All code that discards a member's data goes through this function.
 func (c *Config) discardData(e *discardError) error {
 	if len(e.next.RejoinAt) == 0 {
 		c.seekOtherHistory()

@@ -118,7 +118,8 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 				"run the same version on all members", len(response.Members), self.PeerAddrs[0])
 		}
 		id.ID = uint64(response.Members[0].ID)
-		// Save the member ID before asking the cluster to mark it as used. An interrupted join can then be repeated.
+		// Save the member ID before claiming it. The cluster gives out each ID only once, so an interrupted join needs the saved ID to
+		// continue.
 		if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
 			return id, nil, err
 		}

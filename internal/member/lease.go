@@ -16,8 +16,8 @@ import (
 const leaseBytes = 256
 
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
-	// Grant leases to queue workers even at the memory limit, because finishing jobs frees memory. A request that chooses its own lease
-	// ID probably comes from a worker.
+	// At the memory limit, still try to grant a lease whose ID the client has chosen. Such a client is probably a job queue worker,
+	// which frees memory by finishing jobs.
 	return n.grant(ctx, g, func(size int64) bool { return g.ID != 0 && n.memory.Borrow(size) })
 }
 

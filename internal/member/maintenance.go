@@ -27,8 +27,8 @@ func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size 
 	extended.Failure = servicekey.KeepDisabled(t.Failure, get)
 	view.Close()
 	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil {
-		// KeepDisabled has added writes that mark disabled service instances as down, but now the transaction is too large. Omit these
-		// writes. The leader will mark the instances as down a moment later.
+		// The extended transaction exceeds the limits, so fall back to the original, which does not mark disabled service instances as
+		// down. The leader will mark them a moment later.
 		extended = *t
 	}
 	res, err := n.writeTxn(ctx, c, &extended, size)

@@ -56,8 +56,8 @@ func (n *Node) neededFullVoter(full bool) memoryReport {
 	case isFullAndNeeded && n.Status().Role != kv.LearnerRole: // older programs would also reject puts for a full learner
 		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
 	case s.NeededPaused != 0:
-		// The leader reports on behalf of a voter that is paused for lack of memory. That voter's member list may be outdated, so it
-		// cannot tell whether the quorum needs it.
+		// As the leader, report that the quorum needs a voter that is out of memory. That voter cannot tell this itself: it has stopped
+		// applying entries, so its member list may be outdated.
 		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
 	}
 	return memoryReport{}

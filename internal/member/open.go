@@ -137,8 +137,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// enterCluster starts the transport. If the member has no cluster yet, it also forms or joins one. It returns the cluster's member list
-// only at the first start with the option JoinExisting; otherwise that result is nil.
+// enterCluster starts the transport, and forms or joins a cluster if the member has none yet. The returned member list is nil unless
+// the member has just joined with the option JoinExisting.
 func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (
 	_ memberfile.File, members []kv.Member, err error,
 ) {
@@ -207,14 +207,15 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 // awaitReplay waits until a restarted member has applied the committed entries in its own log, so that [kv.Eventual] reads see the old
 // keys. It needs no other member.
 func (n *Node) awaitReplay(ctx context.Context) {
-	// An error can be ignored, because checkHasData rejects reads until the replay is complete.
+	// Wait until the committed entries of the local log are applied. It is safe to go on if the wait fails, because checkHasData
+	// rejects reads until they are.
 	if n.replica.WaitApplied(ctx, n.replayTo) != nil || !n.isOnlyVoter() {
 		return
 	}
-	// After a crash, the commit index on disk may not cover all acknowledged writes. This member is the only voter, so it commits its
-	// whole log once it has elected itself. Wait for that with a timeout, because a full disk prevents the election.
+	// Limit the wait for this sole voter to elect itself, because a full disk prevents the election.
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.ElectionTimeout)
 	defer cancel()
+	// Wait until the whole log is applied. After a crash, the commit index on disk may not cover all acknowledged writes.
 	_ = n.replica.WaitApplied(ctx, n.wal.LastIndex())
 }
 
@@ -287,8 +288,8 @@ func (n *Node) maxCommandBytes() int {
 func (n *Node) runReplica(ctx context.Context) error {
 	err := n.replica.Run(ctx)
 	if errors.Is(err, replica.ErrLostEntries) {
-		// Save the loss of entries in member.json first. Only the current leader can detect the loss, so it might go unnoticed after a
-		// restart. This member could then vote for a leader that lacks an acknowledged write.
+		// Record in member.json that log entries were lost, because only the current leader can detect this. Without the record, this
+		// member could restart and help to elect a leader that lacks an acknowledged write.
 		saveErr := n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true })
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
 		isCopy := n.announceFailure(ctx, err)

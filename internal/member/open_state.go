@@ -168,8 +168,8 @@ func (n *Node) checkJournal() error {
 	return nil
 }
 
-// awaitViews gives a running snapshot or backup up to 20 seconds to finish. The callback reports whether all reads of the old state
-// have ended.
+// awaitViews waits up to 20 seconds until closed reports that all read-only views of the old store are closed. A running snapshot or
+// backup holds such a view.
 func awaitViews(closed func() bool) {
 	for end := time.Now().Add(20 * time.Second); !closed() && time.Now().Before(end); {
 		<-time.After(10 * time.Millisecond)

@@ -86,8 +86,8 @@ type (
 
 	hashesRequest struct {
 		Indexes []kv.Index `json:"hashes"`
-		// Differing is the receiver's member ID if the leader has found that the receiver's data differs from the majority's.
-		// Indexes[0] is then the log index of the mismatch. Older versions of Concord ignore this field.
+		// The leader sets Differing to the receiver's member ID to tell it that its data differs from the majority's. Indexes[0] is
+		// then the log index of the mismatch. Older versions of Concord ignore this field.
 		Differing kv.MemberID `json:"differing,string,omitempty"`
 	}
 	hashesResponse struct {

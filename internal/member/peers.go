@@ -26,8 +26,8 @@ type peerHandler struct {
 	node         atomic.Pointer[Node]
 	serving      chan struct{} // closed by serve
 	timeout      time.Duration
-	// callerAddrs contains the peer addresses of the last member that contacted this member during its start. sendFailure uses them to
-	// report a failed start.
+	// callerAddrs contains the addresses of the last peer that called while this member was still starting. If the start fails,
+	// sendFailure reports the failure to that peer first.
 	callerAddrs atomic.Pointer[[]string]
 }
 

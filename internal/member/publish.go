@@ -53,15 +53,15 @@ func (n *Node) publishMember(ctx context.Context) error {
 	return nil
 }
 
-// publishEntry updates this member's entry in the member list. If this cluster was cloned from another cluster's volumes, publishEntry
-// first pauses the scheduled backups.
+// publishEntry updates this member's entry in the member list. In a newly cloned cluster, it first pauses the scheduled backups, which
+// would otherwise modify the backups of the original cluster.
 func (n *Node) publishEntry(ctx context.Context) error {
 	entry := n.memberEntry()
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
 	pauseErr := n.Backups.PauseCopy(ctx)
 	if pauseErr != nil {
-		// This cluster was cloned from another, and has failed to pause its backups. Leave the original's peer addresses in the member
-		// list, so that a retry can still tell that this is a clone.
+		// Keep the peer addresses that this cloned cluster has inherited from the original. They identify the cluster as a new clone,
+		// so the next call tries again to pause its backups.
 		entry.PeerAddrs = n.listedAddrs(n.id)
 	}
 	return cmp.Or(n.updateEntry(ctx, entry), pauseErr)

@@ -36,8 +36,8 @@ type difference struct {
 	// The quarantine ends when this member's state hash matches the majority's at this log index or a later one. 0 means that no
 	// difference is known.
 	index atomic.Uint64
-	// onlySaved is true if this member is quarantined only because member.json says so. Its data may still be correct: a conflict with
-	// another cluster leaves the same flag in that file.
+	// onlySaved is true if the only reason for this member's quarantine is a flag saved in member.json. The flag does not prove that
+	// the data is wrong, because it is also set after a conflict with another cluster.
 	onlySaved atomic.Bool
 
 	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
@@ -51,7 +51,8 @@ func (n *Node) loadDifference(saved bool) {
 	// Restore the quarantine that was saved in member.json. Waiting for the data mismatch alarm is unsafe, because this member may
 	// apply it late or never.
 	if saved {
-		// Stay quarantined until the state hashes match at the end of the log or later. The data may have diverged at any log entry.
+		// It is unknown at which log entry the data has diverged, so assume the last one. A state hash that matches at an earlier index
+		// then cannot end the quarantine.
 		n.service.difference.index.Store(n.wal.LastIndex())
 	}
 	n.updateQuarantine()

@@ -13,7 +13,8 @@ const (
 	// jobOverhead is the number of bytes that a transaction may add to a queue job, to store the worker's name and why the job has
 	// failed.
 	jobOverhead = 4 << 10
-	// jobKeyCopies is how many keys a queue worker's transaction is assumed to contain when its size is estimated.
+	// jobKeyCopies allows for the keys in a queue worker's transaction: their total size is estimated as this many copies of the key
+	// that locks the job.
 	jobKeyCopies = 16
 )
 

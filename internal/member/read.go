@@ -28,7 +28,8 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	if err == nil && !n.timeline.caughtUp.Load() {
 		n.timeline.caughtUp.Store(true)
 	}
-	// Check again, because a quarantine may have begun during the wait. The read would then return wrong data.
+	// Check again that this member may serve requests. During the wait, its data may have been found to differ from that of the
+	// majority.
 	return cmp.Or(mapReadError(err), n.checkServing())
 }
 

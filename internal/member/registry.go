@@ -49,7 +49,7 @@ func (h RegistryHost) ListenAddrs() (addrs []string) {
 // Call it again when either channel is closed. The first channel signals the first write of a registry key, and the second an installed
 // snapshot.
 func (h RegistryHost) HasRegistryKeys() (exists bool, written, replaced <-chan struct{}) {
-	// Get the channels before the read, so that no change is missed.
+	// Get the notification channels before reading the keys, so that a write just after the read is not missed.
 	written = h.machine.PrefixWritten()
 	replaced = h.machine.StateReplaced()
 	select {

@@ -20,11 +20,11 @@ type release string
 
 type releaseKey struct{}
 
-// WithRelease returns a context for [Open] that accepts only Kubernetes pods in the given DNS domain as peers. The Helm chart uses it.
-// An empty domain has no effect.
+// WithRelease returns a context that tells [Open] the DNS domain of the member's Helm release. The member then accepts only pods in
+// this domain as peers. An empty domain has no effect.
 //
-// Unless [Config.OperatorManaged] is set, the caller must then register a backup scheduler after Open. The member needs it to pause the
-// backups if the cluster turns out to be a clone.
+// Unless [Config.OperatorManaged] is set, the caller must register a backup scheduler after Open. The member needs it to pause backups
+// if the cluster was cloned from another release.
 func WithRelease(ctx context.Context, domain string) context.Context {
 	return context.WithValue(ctx, releaseKey{}, release(domain))
 }
@@ -62,8 +62,8 @@ func (n *Node) isNewCopy() bool {
 			foreign++
 		}
 	}
-	// In a freshly cloned cluster, most voters are still listed with the original cluster's addresses. A few such voters prove nothing,
-	// because a pod can start long after the others.
+	// Treat the cluster as a new clone if most voters still have addresses of another Helm release. An older clone can still have a few
+	// such voters, because some pods start late.
 	return foreign > voters/2
 }
 

@@ -161,8 +161,8 @@ func (n *Node) retire(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, 6*peercall.Timeout(n.cfg.ElectionTimeout))
 		defer cancel()
 	}
-	// unknownOutcome is the error of an attempt that may have removed this member. It is returned instead of later errors,
-	// which would wrongly say that nothing was done.
+	// unknownOutcome is the error of a removal request that may have succeeded anyway. If the retries fail too, return this error,
+	// because theirs would wrongly say that the member was not removed.
 	var unknownOutcome error
 	var firstRefusal time.Time
 	for {

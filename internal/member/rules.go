@@ -45,10 +45,11 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op stores why a queue job has failed. This text is optional: a queue that has reached its quota needs
-// the remaining space for finishing jobs.
+// storesReason reports whether op stores the reason why a queue job has failed. Such a write is not essential, so a full queue allows
+// it less extra space than the writes that finish a job.
 func storesReason(op kv.Op) bool {
-	// A worker claims a job by writing its name to a key. Treat that name like a failure reason, because a reason can later replace it.
+	// Check whether op writes a value to a job's lock key (its claim). Even a worker's name counts as a failure reason here, because
+	// the worker can later overwrite the name with such a reason.
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0
 	hasText := inClaim || withTTL || bytes.HasSuffix(op.Key, []byte(queuekey.Reason))

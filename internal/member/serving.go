@@ -35,7 +35,8 @@ func (s *service) stop(quarantine bool) {
 	}
 }
 
-// stopServing ends all reads and watches. The stop is permanent, unless it is for a quarantine.
+// stopServing ends all reads and watches. If quarantine is true, the member stops because its data may be wrong, and can resume later.
+// Otherwise the stop is permanent.
 func (n *Node) stopServing(quarantine bool) {
 	n.service.stop(quarantine)
 	if n.watches != nil {

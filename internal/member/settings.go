@@ -137,8 +137,8 @@ func (n *Node) followSettings(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()
 		if enable := n.machine.Settings().LeaderReads; enable != leaseEnabled {
-			// A read lease is a follower's promise not to vote for some time. A restarted member keeps the promise only if ReadLease is
-			// set in member.json. So the flag must be set from before the first promise until the last one has expired.
+			// Stop granting read leases, and let the last one expire before clearing ReadLease in member.json. A read lease is a
+			// promise not to vote for some time, and a restarted member keeps it only if that flag is set.
 			if !enable {
 				n.replica.SetReadLease(false)
 				select { // an earlier promise is valid for an election timeout
@@ -150,6 +150,7 @@ func (n *Node) followSettings(ctx context.Context) error {
 			if err := n.updateMemberFile(func(f *memberfile.File) { f.ReadLease = enable }); err != nil {
 				return fmt.Errorf("save the state of the read lease: %w", err)
 			}
+			// Grant read leases only after ReadLease is saved in member.json, so that the member honors them after a restart.
 			if enable {
 				n.replica.SetReadLease(true)
 			}

@@ -50,12 +50,14 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 
 // acceptsWhenFull reports whether to accept a transaction although the member has reached its memory limit.
 func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool {
-	// Queue workers must be able to write, so that they can empty their queues.
+	// Check whether the transaction processes an existing job of a work queue. Workers need such writes to empty their queues, even
+	// when the memory is full.
 	needed, isJob := n.jobMemory(t, size)
 	if isJob && n.memory.Borrow(needed) {
 		return true
 	}
-	// Accept health check results and maintenance updates, so that dead service instances stop getting traffic.
+	// Look for health check results and maintenance updates. These puts protect clients from dead service instances, so they may be
+	// accepted even when the memory is full.
 	puts := servicekey.ProtectivePuts(t)
 	if len(puts) == 0 {
 		return false
@@ -75,8 +77,8 @@ func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool 
 // user's explanation and a health check error.
 const maxMaintenanceBytes = 2 << 10
 
-// isBoundedByInstances reports whether the put writes one of the few small keys that each service instance or member has. These keys
-// cannot exhaust the memory, because no new instances can register at the memory limit.
+// isBoundedByInstances reports whether the put writes a small key of which there are only a few per service instance or member. Such
+// keys cannot exhaust the memory, because no new instances can register at the memory limit.
 func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 	kind, ref := servicekey.Parse(string(put.Key))
 	if isCluster(ctx) {

@@ -40,8 +40,8 @@ type startup struct {
 	// These errors explain the problems that are recorded in [start.Facts]. For example, damageErr explains Facts.Damage, and ownerErr
 	// explains Facts.OtherOwner.
 	identityErr, ownerErr, damageErr, answerErr error
-	// answerAddrs contains the peer addresses of the other members. This member receives them when it asks for permission to discard
-	// its damaged data.
+	// answerAddrs contains the peer addresses of the other members. They come from the cluster's answer when this member asks for
+	// permission to discard its damaged data.
 	answerAddrs []string
 }
 

@@ -112,8 +112,8 @@ func (n *Node) leaveOnClose() error {
 		return nil
 	}
 	if c := n.CountVoters(); c.HasVote && c.All == 1 {
-		// This member is the last voter, and other members may be leaving right now. Keep running for a moment, to commit and confirm
-		// their removal.
+		// This member is the last voter, so wait a moment before stopping. Other members may be leaving right now, and need it to
+		// commit and confirm their removal.
 		time.Sleep(peercall.Unit(n.cfg.ElectionTimeout))
 		n.log.Info("this member is the last voter, so it stays in the cluster; its data directory has the data", "dir", n.cfg.Dir)
 		return nil

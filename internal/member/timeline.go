@@ -34,13 +34,13 @@ type timeline struct {
 	terms []termClock // oldest first; never empty
 }
 
-// termClock relates the cluster time to this member's local clock, for one Raft term.
+// termClock relates the timestamps of the log entries of one Raft term to this member's local clock.
 type termClock struct {
 	// These fields hold the store's timestamp and revision from just before the first applied entry of this term.
 	start    kv.Time
 	revision kv.Revision
-	// offset is the local clock minus the timestamp of an arriving log entry. The smallest value seen is kept, because it contains the
-	// least delay.
+	// offset estimates how far the local clock is ahead of the timestamps in log entries. A delayed entry makes the difference look too
+	// large, so offset is the smallest difference seen.
 	offset   kv.Time
 	measured bool // offset is valid
 }
@@ -84,8 +84,8 @@ func (l *timeline) record(at replica.Position) {
 	} else if at.Now == last.Now {
 		return
 	}
-	// Compare the entry's timestamp with the local clock only if the entry is new. Old entries, such as those applied while catching
-	// up, would give a wrong offset.
+	// Skip log entries that may be old, such as those applied while catching up. The code below measures the offset between the entry's
+	// timestamp and the local clock, which needs a fresh entry.
 	if at.Now == 0 || !l.caughtUp.Load() || at.Term != l.currentTerm() {
 		return
 	}
@@ -117,9 +117,10 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find returns the Raft term and the log timestamp of a past time; see [timeline.revisionAt].
+// find returns the Raft term and the log timestamp that correspond to the past time t; see [timeline.revisionAt].
 //
-// It returns false if this member has not measured all pauses between the terms since then. The timestamp is then only a lower bound.
+// Log timestamps stand still between two terms, so find must know how long each such pause has lasted. If it does not, known is false
+// and the timestamp is only a lower bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -131,7 +132,8 @@ func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 		if i == 0 || !term.measured || !l.terms[i-1].measured {
 			return term, t, false
 		}
-		// Log timestamps do not advance between two Raft terms. Add the length of that pause to the requested time.
+		// The clock for log timestamps stood still between the previous Raft term and this one. Correct t by the length of that pause,
+		// which is the difference between the two terms' clock offsets.
 		t += max(0, term.offset-l.terms[i-1].offset)
 		if t >= term.start {
 			// The requested time falls between two Raft terms. Use the start of the later term.

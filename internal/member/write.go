@@ -46,7 +46,8 @@ func (n *Node) proposeDelayed(ctx context.Context, c *events.Call, delay time.Du
 	return result, nil
 }
 
-// appendTrailers adds the caller, the author and the trace context to a command.
+// appendTrailers appends metadata to a command: the caller's identity, the details of who made the change and why ([kv.Author]), and
+// the trace context.
 func (n *Node) appendTrailers(ctx context.Context, c *events.Call, cmd []byte) []byte {
 	cmd = machine.AppendCaller(cmd, 0, n.Caller(ctx))
 	if n.machine.ClusterLevel() >= machine.HistoryLevel {
@@ -69,7 +70,8 @@ func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay tim
 		c.Timing = timing
 	}
 	if err == nil && n.service.difference.index.Load() != 0 {
-		// This member was quarantined during the wait. The other members may have computed another result, so the outcome is unknown.
+		// While the proposal was pending, this member's data was found to differ from the majority's. Its result may be wrong, so
+		// report an unknown outcome.
 		return nil, kv.ErrUnavailable
 	}
 	return result, err
@@ -138,8 +140,8 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	}
 	measuresResult := t.Reserve != nil && returnsKeys(t)
 	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
-	// Measuring the result and registering a service instance both read keys without a permission check. So authorize the caller first,
-	// or it could learn about keys that it may not read.
+	// Check the caller's permissions now if keys will be read before the proposal, either to measure the result's size or to register a
+	// service instance. Those reads check no permissions, and could reveal forbidden keys.
 	if measuresResult || registers {
 		if err := n.authorizeEarly(ctx, t); err != nil {
 			return kv.TxnResult{}, err

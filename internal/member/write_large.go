@@ -100,8 +100,8 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 // reserveUpload reserves memory for large values. If the history of old revisions leaves too little
 // free memory, reserveUpload first compacts the history.
 func (n *Node) reserveUpload(ctx context.Context, size int64) error {
-	// Measure the reclaimable memory before calling BeginUpload. If it were measured afterwards, a compaction in between could reduce
-	// it to 0, and the upload would be rejected needlessly.
+	// Compute how much memory a compaction could free. Do so before BeginUpload: if that call fails and a compaction runs right after
+	// it, there would seem to be nothing to free, and the upload would be rejected needlessly.
 	retain := n.memory.MinHistory()
 	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
 	err := n.memory.BeginUpload(ctx, size)

@@ -40,7 +40,8 @@ const (
 // maxProbes returns how many health checks may run at once. The limit applies separately to healthy and to failing service instances,
 // so that checks that time out cannot delay the others.
 func maxProbes() int {
-	// Each check needs a file descriptor. The server always reserves enough of them for fewestProbes checks.
+	// Scale with the limit on file descriptors, because each running health check needs one. The lower bound is safe: the server always
+	// reserves descriptors for fewestProbes checks.
 	return min(max(resources.DescriptorLimit()/descriptorsPerProbe, fewestProbes), mostProbes)
 }
 
@@ -90,8 +91,8 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// runWithLease grants a lease and runs this member's health checks. It returns when no health check
-// exists, the lease is lost, or ctx ends.
+// runWithLease runs this member's health checks, and stores their results under a new lease. It returns when no health check exists,
+// the lease is lost, or ctx ends.
 func (c *checker) runWithLease(ctx context.Context) error {
 	lease, err := c.member.Grant(ctx, kv.Grant{TTL: checkerTTL})
 	if err != nil {
@@ -201,8 +202,8 @@ func (c *checker) update(running map[servicekey.Ref]runningCheck) (start map[ser
 	return start, m.checkCount, listed
 }
 
-// runCheck repeats one health check until ctx ends. When the result changes, it updates the key that holds this member's opinion of the
-// service instance; see [servicekey.Vote].
+// runCheck repeats the health check of one service instance until ctx ends. Whenever the result changes, it stores the new result in
+// this member's [servicekey.Vote] key.
 func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValue, lease kv.LeaseID) {
 	check, invalid := service.ParseCheck(k.Value)
 	if invalid != nil {
@@ -334,8 +335,8 @@ type thresholds struct {
 
 // setDisabled records whether the service instance is in maintenance. Call it after each health check.
 func (t *thresholds) setDisabled(disabled bool) {
-	// Reset the downtime of a service instance while it is disabled for maintenance. Otherwise, [service.Check.RemoveAfter] would
-	// remove the instance.
+	// Do not count the time in which a service instance is disabled for maintenance as downtime. Otherwise the instance would be
+	// removed after [service.Check.RemoveAfter].
 	if disabled || t.disabled {
 		t.downSince = time.Now()
 	}
@@ -359,8 +360,8 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// A new service instance is marked as down at its first failed check, earlier than other instances. Delay its removal to make
-		// up for that.
+		// A new service instance is marked as down after one failed check instead of DownAfter checks. Start counting its downtime
+		// later, so that it is not removed sooner than other instances.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}

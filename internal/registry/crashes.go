@@ -68,8 +68,8 @@ func (m *mirror) setCrashKey(ref servicekey.Ref, k kv.KeyValue) {
 // [servicekey.Crash]. It returns nil if there is nothing to do. The caller holds m.mu.
 func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	stored := m.crashes.stored[ref]
-	// Change the crash record only if it is unchanged since it was read. The program that ran the crashed service instance may just
-	// have stored the cause of the crash there.
+	// notReplaced is the condition that nobody has written the crash key since it was read. Without it, we could overwrite the cause of
+	// the crash, which the program that ran the service instance may just have stored.
 	notReplaced := unchanged(ref.CrashKey(), stored.revision)
 	e, expired := m.crashes.unrecorded[ref]
 	switch {
@@ -89,8 +89,8 @@ func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 
 // isRecent reports whether a service instance expired at most expiryWindow ago.
 func (m *mirror) isRecent(e expiry) bool {
-	// A restarted member replays old expiries from its log, and they look new by the local clock. So also check how old their revision
-	// is.
+	// Find the revision that was current expiryWindow ago, to judge the age of the expiry by its revision too. The timestamp e.at is
+	// not enough, because an old expiry gets a new timestamp when the log is replayed.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(expiryWindow.Milliseconds()))
 	return time.Since(e.at) <= expiryWindow && e.revision > oldest
 }

@@ -33,8 +33,8 @@ const (
 	// reusePerInstance limits how often the DNS answer of a changing service is rebuilt. An answer with n instances is reused for at
 	// least n*reusePerInstance. Otherwise, a large service with frequent changes would need a new answer for every query.
 	reusePerInstance = 2 * time.Microsecond
-	// When most instances of a service fail at once, DNS answers keep listing them for retainDelay. This gives the leader time to
-	// record that they should stay listed.
+	// retainDelay is how long DNS answers keep the last healthy instances of a service after most of them have failed at once. It
+	// covers the time that the leader needs to record the mass failure.
 	retainDelay = time.Second
 )
 

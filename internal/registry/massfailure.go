@@ -90,8 +90,8 @@ func (s *serviceState) isMassFailure() bool {
 	if failed == 0 {
 		return false
 	}
-	// Count at least as many healthy instances as there were at the last failure. Deregistering healthy instances must not turn a few
-	// failures into a majority.
+	// If more instances were up at the time of the last failure, use that number. Otherwise, deregistering healthy instances could make
+	// it look as if most instances had failed.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }

@@ -37,10 +37,11 @@ type mirror struct {
 	// byAddress contains the number of instances per IP address and service. It is nil without a DNS server.
 	byAddress map[netip.Addr]map[string]int
 
-	// These three maps list the changed health checks and services that still need processing. forChecker is nil while this member's
-	// [checker] is not running. forSupervisor and changedServices are nil unless this member is the leader.
+	// forChecker and forSupervisor list the changed service instances that the [checker] and the [supervisor] have yet to process.
+	// forChecker is nil while the checker is not running, and forSupervisor is nil unless this member is the leader.
 	forChecker, forSupervisor map[servicekey.Ref]bool
-	changedServices           map[string]bool
+	// changedServices lists the changed services that the leader has yet to process. It is nil on other members.
+	changedServices map[string]bool
 }
 
 // serviceState contains the data about a service that is not in [service.Catalog].
@@ -76,7 +77,8 @@ func (m *mirror) reset() {
 	clear(m.byAddress)
 }
 
-// apply copies the changed keys into the mirror. The boolean means that the view has all keys, and replaces the mirror's content.
+// apply copies the changed keys of the service registry from the view into m. The first view of a watch contains all keys, and replaces
+// everything in m.
 func (m *mirror) apply(view *keymirror.View, first bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -46,10 +46,11 @@ type Member interface {
 	LocalMembers() []kv.Member
 	// ListenAddrs returns the addresses on which the member listens for other members.
 	ListenAddrs() []string
-	// HasRegistryKeys reports whether a key under [servicekey.Root] exists, or was written since this member started.
+	// HasRegistryKeys reports whether a key of the service registry ([servicekey.Root]) exists, or was written since this member
+	// started.
 	//
-	// Call it again when either channel is closed. The first channel signals the first write of a registry key, and the second an
-	// installed snapshot.
+	// The channel "written" is closed at the first write of such a key, and "replaced" when a snapshot replaces the state. Call the
+	// method again in either case.
 	HasRegistryKeys() (exists bool, written, replaced <-chan struct{})
 	// IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
 	IsExpiry(kv.Revision) bool

@@ -100,9 +100,10 @@ func (s *supervisor) step(ctx context.Context) error {
 	return err
 }
 
-// retain executes the writes that keep a service's instances listed when most of them fail at once; see planRetention.
+// retain executes the writes that planRetention has prepared. If most instances of a service fail at once, these writes let clients
+// keep discovering the failed instances for a limited time.
 func (s *supervisor) retain(ctx context.Context, retentions map[string]retention) error {
-	// Batch the writes of all services, because one network failure affects many of them.
+	// Collect the writes for all services and execute them together, because one network failure can affect many services at once.
 	var ops, puts []kv.Op
 	for _, r := range retentions { // the order has no effect
 		if r.starts {
@@ -123,8 +124,8 @@ func (s *supervisor) retain(ctx context.Context, retentions map[string]retention
 			s.log.Info("the mass failure of a service has ended", "service", name)
 		}
 	}
-	// Wait until the in-memory copy of the registry has the keys that were just written. The next round could otherwise write them
-	// again, or wrongly conclude that the service has recovered.
+	// Wait until the supervisor's in-memory copy of the registry contains these writes. With an outdated copy, the supervisor could
+	// repeat the writes, or wrongly conclude that a failed service has recovered.
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	for len(puts) > 0 && s.mirror.currentRevision() < rev && retry.Sleep(ctx, time.Millisecond) {

@@ -152,7 +152,8 @@ func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue
 	if c.maintenance.ModRevision != 0 {
 		result, put.Lease = result.During(servicekey.ParseMaintenance(c.maintenance.Value)), 0
 	}
-	// A result from before the given revision is outdated, so write it again even if it is unchanged.
+	// Skip the write if the stored health result is the same and is recent enough. A result is too old if it predates the health
+	// check's definition or the instance's registration.
 	if c.health.ModRevision >= since && servicekey.ParseHealth(c.health.Value) == result {
 		return nil
 	}

@@ -48,7 +48,8 @@ func (r *Replica) runTasks() error {
 		case <-r.stopped():
 			return nil
 		case <-r.tasks.wake:
-		// Running reads can block a part of the cleanup, so retry it every second.
+		// While idle, let the state machine clean up once per second. Reads that were in progress may have kept the previous cleanup
+		// from finishing.
 		case <-idle:
 			idle = wakeup.After(time.Second)
 			more = r.cfg.Machine.Maintain()

@@ -227,14 +227,14 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// The leader limits its uncommitted proposals, so stop counting the committed ones right away. If this waited until [Core.Take],
-	// forwarded commands could use up the limit and starve the leader's own.
+	// Stop counting newly committed proposals against the leader's limit on uncommitted ones. If this were delayed until [Core.Take],
+	// commands forwarded by followers could use up the limit and starve the leader's own commands.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}
 }
 
-// Take returns the work that has resulted from inputs since the last call of Take.
+// Take returns the messages to send, the log writes to make and the other work that has accumulated since its last call.
 func (c *Core) Take() Output {
 	c.readdressSnapshot()
 	c.offerSnapshot()
@@ -518,10 +518,10 @@ func (c *Core) respond(kind ResponseKind, id uint64, err error) {
 	c.out.Responses = append(c.out.Responses, Response{Kind: kind, ID: id, Err: err})
 }
 
-// unreachable tells raft that a message to peer was dropped. If peer is the leader, this member asks it at the next tick which
-// forwarded commands are missing.
+// unreachable tells raft that a message to peer was dropped.
 func (c *Core) unreachable(peer uint64) {
 	c.node.ReportUnreachable(peer)
+	// The dropped message may have carried commands for the leader. Ask the leader at the next tick which commands it is missing.
 	if peer == c.state.Leader {
 		c.queue.resendAt = min(c.queue.resendAt, c.now+int64(c.options.TickInterval))
 	}

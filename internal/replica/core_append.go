@@ -26,7 +26,8 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 // appendAnswered forgets the last MsgApp sent to a follower once the follower has accepted it; see omitRepeatedEntries.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
-	// Ignore rejections. Otherwise, each duplicate rejection would make the leader send the same entries again.
+	// Check whether the follower has accepted the last MsgApp. A rejection must not count, or each duplicate of it would make the
+	// leader resend the same entries.
 	acceptsLastAppend := !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index
 	if acceptsLastAppend {
 		delete(c.appends, m.GetFrom())

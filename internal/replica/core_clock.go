@@ -20,15 +20,16 @@ type clusterClock struct {
 	since  int64 // when this member became leader, as in Input.Now
 }
 
-// time returns the cluster time for the leader's next entry.
+// time returns the timestamp for the leader's next log entry, in milliseconds.
 func (k *clusterClock) time(now int64) int64 {
 	return max(k.logged, k.base+(now-k.since)/1e6)
 }
 
-// advance raises the leader's cluster time to at least ms milliseconds.
+// advance moves the clock forward if necessary, so that the next log entry gets a timestamp of at least ms milliseconds.
 func (k *clusterClock) advance(now, ms int64) { k.base = max(k.base, ms-(now-k.since)/1e6) }
 
-// startClock makes the cluster time continue from the last time in the log.
+// startClock starts the clock from which a leader takes the timestamps of log entries. The clock continues from the last timestamp in
+// the log.
 func (c *Core) startClock() {
 	time, err := c.lastLogTime()
 	if err != nil {
@@ -62,8 +63,8 @@ func entryTime(e *raftpb.Entry) (int64, bool) {
 
 // lastLogTime returns the last timestamp in the Raft log, including entries that are not yet on disk.
 func (c *Core) lastLogTime() (int64, error) {
-	// Search the log, because the cached time in clusterClock.logged may come from an overwritten entry. Using it could make a new
-	// leader expire leases too early.
+	// Search the log backwards for the last timestamp. The cached value, clusterClock.logged, may come from an overwritten entry, and
+	// could make a new leader expire leases too early.
 	next := c.writes.lastIndex + 1
 	for _, w := range slices.Backward(c.writes.pending) {
 		for _, e := range slices.Backward(w.entries) {

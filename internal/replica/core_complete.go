@@ -12,12 +12,12 @@ import (
 // The members exchange their progress in two fields that raft leaves unused. In a heartbeat response, Commit is the commit index on
 // the follower's disk. In a heartbeat, Index is State.Complete of the leader. Both are at least 1; older versions of Concord send 0.
 
-// olderStoreTime is the number of heartbeat intervals after which the leader assumes that a follower with an older Concord version has
-// saved a commit index. Such a follower starts saving the index after one interval, but never sends a confirmation.
+// A follower with an older Concord version never confirms that it has stored the commit index on disk. It starts that write after one
+// heartbeat interval, and the leader assumes that it is done after olderStoreTime intervals.
 const olderStoreTime = 3
 
-// addCompletion extends the heartbeat or heartbeat response m, so that members learn when a membership change is complete. A follower
-// adds the commit index that it has saved on disk. The leader adds [State.Complete].
+// addCompletion adds the progress of membership changes to m. A heartbeat gets the log index up to which these changes are complete. A
+// heartbeat response gets the commit index that the follower has saved on disk.
 func (c *Core) addCompletion(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeat {
 		m.Index = new(max(c.state.Complete, 1))
@@ -44,7 +44,7 @@ func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 	}
 }
 
-// recordCompletion reads from the leader's heartbeat up to which log index all membership changes are complete; see [State.Complete].
+// recordCompletion notes which membership changes the leader's heartbeat m reports as complete; see [State.Complete].
 func (c *Core) recordCompletion(m *raftpb.Message) {
 	switch {
 	case m.GetIndex() != 0:

@@ -193,8 +193,8 @@ func (c *Core) isConfirmed(p *changeProposal) bool {
 	if !p.testProposed {
 		p.testProposed = c.node.Propose(nil) == nil
 	}
-	// Count the future voters that have not stored the test entry. Members that are only now being added have no log yet, and are not
-	// counted.
+	// Count the future voters that are missing the empty entry proposed above. Members that this change adds have no log yet, and are
+	// not counted.
 	missing := 0
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if slices.Contains(voters, id) && pr.Match < p.testIndex {
@@ -215,14 +215,14 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	}
 	d := c.detector
 	majorityStores := len(filter(voters, d.storesInTime)) > len(voters)/2
-	// A healthy majority must remain after the change. If there is none now, the change only must not make things worse, because a
-	// repair can take several changes.
+	// The margin is the number of healthy voters beyond a majority, and must be at least 0 after the change. If it is negative already,
+	// it just must not fall further, because a repair can take several changes.
 	requiredMargin := min(0, d.margin(c.conf.state.GetVoters()))
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// If most voters seem to be running, let the caller retry the configuration change. After a start or an election, they need time to
-	// test their connections.
+	// If a majority of the voters seems to be running, tell the caller to retry. They may not count as healthy yet because they are
+	// still testing their connections after a start or an election.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending

@@ -127,7 +127,7 @@ type lagMeter struct {
 	// taken until the member has reached target.
 	target   uint64
 	targetAt int64
-	// currentAsOf is a timestamp. The member is known to have caught up with all entries that were committed until then.
+	// currentAsOf is the time as of which the member is known to be current: it has caught up with the commit index of that time.
 	currentAsOf int64
 }
 
@@ -210,7 +210,8 @@ func (d *detector) faultOf(id uint64) Fault {
 	if notice, ok := d.noticeOf(id); ok && notice.fault != NoFault {
 		return notice.fault
 	}
-	// Small heartbeats reach the member, but large messages or log entries are lost in at least one direction.
+	// Check that the leader and the member can send large messages to each other. A faulty link can lose these and still deliver
+	// heartbeats.
 	if !d.linked(d.id, id) {
 		return FaultLink
 	}
@@ -230,7 +231,8 @@ func (d *detector) responds(id uint64) bool {
 	if !ok || !d.within(workLimit, last.at) {
 		return false
 	}
-	// Old messages can still arrive just after the connection has closed. They do not prove that the member is alive.
+	// Count the last message only if it arrived at least one heartbeat interval after the member's connection last closed. An earlier
+	// one may have been sent before the member stopped.
 	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
 }
 
@@ -300,7 +302,8 @@ func (d *detector) silentFor(id uint64) time.Duration {
 	if last, ok := d.contacts[id]; ok {
 		silent = d.now - last.at
 	}
-	// Cap the result for a new leader. Silence before the election is normal, because followers do not talk to each other much.
+	// Limit the reported silence to the time since this member became leader, or to one election timeout if that is longer. Earlier
+	// silence is normal, because followers rarely talk to each other.
 	limit := max(d.now-d.roleSince, d.timeouts(1))
 	return time.Duration(min(silent, limit))
 }
@@ -328,7 +331,8 @@ func (d *detector) isPresent(id uint64) bool {
 // isNewLeader reports whether this leader has had its role for less than an election timeout.
 func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
 
-// othersAreSlow reports whether the other voters are overloaded, for example by slow disks. An election would then only add load.
+// othersAreSlow reports whether the other voters are overloaded, for example by slow disks. If they are, replacing a slow leader would
+// not help, and the election would add load.
 func (d *detector) othersAreSlow() bool {
 	busy, ready := 0, 0
 	for _, id := range d.roster.voters {
@@ -341,7 +345,7 @@ func (d *detector) othersAreSlow() bool {
 			ready++
 		}
 	}
-	// Overloaded voters do not matter if the healthy peers form a majority on their own.
+	// Report an overload only if the other voters that are ready are too few to form a majority without the busy ones.
 	return busy > 0 && ready <= len(d.roster.voters)/2
 }
 

@@ -72,8 +72,8 @@ func (d *detector) messageReceived(from uint64) {
 	}
 }
 
-// appendReceived records that log entries or forwarded commands have arrived from a member. Like a ping, they prove that the Append
-// channel from that member is not blocked.
+// appendReceived records that log entries or forwarded commands have arrived from a member. This proves that the connection for such
+// messages, the Append channel, is not blocked.
 func (d *detector) appendReceived(from uint64) { d.peer(from).appendAt = d.now }
 
 func (d *detector) pingReceived(from uint64) {

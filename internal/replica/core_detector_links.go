@@ -6,14 +6,15 @@ import "slices"
 // clique is a set of voters in which every pair has a link. Members do not relay entries or commands, so a client can write only
 // through a member that has a link to the leader.
 
-// isOlderProgram reports whether a member seems to run a Concord version before 0.4.0. Those versions send no health reports. Their
-// connections are assumed to work, so that they do not count as failed during an upgrade.
+// isOlderProgram reports whether a member seems to run a Concord version before 0.4.0, which sends no health reports. The detector
+// assumes that such a member's connections work, so that it does not look faulty during an upgrade.
 func (d *detector) isOlderProgram(id uint64) bool {
 	p := d.peer(id)
 	if id == d.id || !d.responds(id) {
 		return false
 	}
-	// Check whether the member keeps sending messages, but has sent nothing about its health for a while.
+	// An older Concord version keeps sending messages, but none about its health. So compare the time of the member's last message with
+	// that of its last health message.
 	lastEvidence := max(p.noticeAt, p.report.at)
 	return d.contacts[id].at-lastEvidence >= d.timeouts(workLimit)
 }
@@ -84,7 +85,7 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	if len(neighbors) == len(ids) {
 		return len(ids)
 	}
-	// Search twice for the largest fully connected group: first without the voter that has the fewest connections, then with it.
+	// The largest clique either excludes or includes the worst-connected voter. Try without that voter first.
 	size := largestClique(filter(ids, func(id uint64) bool { return id != worst }), linked)
 	if len(neighbors) > size && len(ids) <= exactCliques {
 		size = max(size, largestClique(neighbors, linked))
@@ -115,8 +116,8 @@ func (d *detector) tolerance(stuck bool) int {
 		if stuck || !majorityStores {
 			return -1
 		}
-		// Treat a negative margin as 0, because a majority still stores log entries. A negative tolerance would claim that the majority
-		// is lost.
+		// Do not let tolerance drop below 0. A negative value would mean that the quorum is lost, but a majority of the voters is still
+		// storing log entries.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
 	}
 	return tolerance
@@ -124,8 +125,8 @@ func (d *detector) tolerance(stuck bool) int {
 
 // grade rates a voter as a possible leader, by its health and by which other voters it can reach. Higher is better.
 //
-// With up to seven voters, the leadership reaches a voter with the best grade in at most two transfers. This is because
-// each voter of a fully connected majority can reach such a voter.
+// With up to seven voters, two leadership transfers are enough to get the best grade. The first goes to any voter in a fully connected
+// majority, and that voter can always reach a best-graded one.
 type grade int64
 
 const (

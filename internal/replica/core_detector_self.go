@@ -206,12 +206,13 @@ func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
 		if r.member == 0 { // none has arrived
 			continue
 		}
-		// Relay the last report of an absent member, so that a future leader knows how long that member has been gone.
+		// A member is absent if its last health report is old or says that it is stopping. That report is forwarded to the other
+		// members, so that a future leader knows how long the member has been gone.
 		isAbsent := !d.within(workLimit, r.at) || r.departure == Stopping
 		if isAbsent {
 			withLearner.reports = append(withLearner.reports, r)
 		}
-		// Voters also relay each other's reports, in case the leader cannot reach one of them directly.
+		// Forward each voter's health report to the other voters too, in case the leader has no direct connection to that voter.
 		if isAbsent || d.roster.isVoter(id) {
 			betweenVoters.reports = append(betweenVoters.reports, r)
 		}

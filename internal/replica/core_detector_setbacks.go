@@ -9,8 +9,8 @@ import (
 // This file computes how long a leader waits before an optional leadership transfer: to a voter with a faster disk, or with a better
 // placement.
 
-// These constants set the wait before a non-urgent leadership transfer to a voter. The wait grows each time that this voter fails as
-// leader; see [setbacks]. The unit is election timeouts.
+// These constants set how long a leader waits before it transfers the leadership to a voter, in election timeouts. Urgent transfers do
+// not wait. See [setbacks] for the failures that lengthen the wait.
 const (
 	firstPause    = 10 // the wait without setbacks; it doubles with each setback
 	maxPause      = 600
@@ -45,8 +45,8 @@ func (d *detector) recentSetbacks(id uint64) setbacks {
 func (d *detector) remainingPause(id uint64) time.Duration {
 	s := d.recentSetbacks(id)
 	pause := backoff.Doubled(firstPause*d.electionTimeout, s.count, maxPause*d.electionTimeout)
-	// Restart the pause between leadership transfers whenever a new leader is elected. Otherwise, an overloaded cluster, in which every
-	// leader looks slow, would change leaders constantly.
+	// Measure the wait from the voter's last failure as leader, or from this leader's election if that is later. A new leader must wait
+	// too, or an overloaded cluster would change leaders constantly.
 	elapsed := time.Duration(d.now - max(s.lastAt, d.roleSince))
 	return max(0, pause-elapsed)
 }

@@ -20,8 +20,8 @@ type election struct {
 	// campaignAt is when this member plans to campaign without waiting for the election timeout. It is 0 if there is no such plan, or
 	// if a leader is known.
 	campaignAt int64
-	// This counts the campaigns that did not wait for the election timeout. Each one doubles the wait before the next, up to that
-	// timeout.
+	// attempts counts the campaigns that started before the election timeout. The delay between them doubles with each attempt, up to
+	// that timeout.
 	attempts int
 
 	// lostLeader is the ID of the leader whose connection was closed. Messages that it sent earlier may still arrive. They are ignored
@@ -169,7 +169,7 @@ func (c *Core) checkCampaign() {
 	c.planRetry()
 }
 
-// Durations that keep an unsuitable voter from becoming the leader. Each value is a number of election timeouts.
+// These durations, in election timeouts, delay the campaign of a voter that would be a bad leader.
 const (
 	campaignDelay = 4  // how long a voter that would be a bad leader waits before it campaigns
 	resignMemory  = 20 // how long a member counts as a bad leader after it has resigned; see State.Resigned
@@ -193,12 +193,14 @@ func (c *Core) wouldBeBadLeader() bool {
 	if c.conf.isOnlyVoter(c.id) {
 		return false
 	}
-	// A member that has recently stepped down as leader may still be isolated or unable to commit; see [Core.checkLeadership].
+	// Check whether this member has recently resigned as leader. If so, it may still be isolated or unable to commit; see
+	// [Core.checkLeadership].
 	hasResigned := c.state.Resigned != 0 && c.now-c.state.Resigned < resignMemory*int64(c.options.ElectionTimeout)
 	if hasResigned {
 		return true
 	}
-	// A voter is eligible if it has no fault and can reach a majority.
+	// Let others campaign first if this voter is not eligible to lead, but another one is. An eligible voter has no fault and can reach
+	// a majority.
 	return !c.detector.ownCondition().eligible && c.detector.knowsEligibleVoter()
 }
 
@@ -265,8 +267,8 @@ func (c *Core) transferLeader(peer uint64) {
 	if peer == c.id || !c.conf.isVoter(peer) {
 		return
 	}
-	// Give up the read lease for the rest of the term. Even if the transfer seems to fail, a delayed MsgTimeoutNow can still make the
-	// peer leader.
+	// End the read lease for the rest of the term. Even if the leadership transfer seems to fail, its MsgTimeoutNow may arrive late and
+	// make the peer the leader.
 	c.lease.ended = true
 	c.state.LeaseUntil = 0
 	c.tenure.target = peer
@@ -288,8 +290,8 @@ func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease
 	}
-	// Do not vote while the current leader may hold a read lease. During the lease, that leader serves reads without asking a quorum. If
-	// this vote elected a new leader, those reads would miss the new leader's writes.
+	// By granting a read lease, this member promises not to elect another leader, whose writes the lease holder's reads would miss. A
+	// promise from before a restart may last until noVoteUntil.
 	mayHaveOldPromise := c.now < c.election.noVoteUntil
 	promisedToOther := c.now < c.promise.until && m.GetFrom() != c.promise.leader
 	if mayHaveOldPromise || promisedToOther {

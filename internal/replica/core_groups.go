@@ -14,7 +14,8 @@ import (
 // groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet applied, oldest first.
 type groupQueue struct {
 	groups []*Group
-	// The batches in groups[:sent] were all sent in the same term. If a leader change loses one of them, it loses the later ones too.
+	// sent is the number of command batches at the front of groups that were already sent, all in the same term. If one of them is lost
+	// in a leader change, the later ones are lost too.
 	sent int
 	// A follower numbers the batches of commands that it forwards to the leader, from 1 in each term. lastStream is the last number
 	// used, and streamTerm is the term in which it was used.
@@ -198,7 +199,8 @@ func (c *Core) checkForwardedGroups() {
 		return
 	}
 	q.resendAt = c.now + 2*int64(c.options.HeartbeatInterval)
-	// An empty message asks the leader which batch of commands it expects next. The answer tells us what to resend.
+	// A forwardMessage without commands asks the leader which batch of commands it expects next. The answer tells this follower what to
+	// resend.
 	question := forwardMessage{term: c.state.Term, incarnation: c.incarnation}
 	c.sendPayload(c.state.Leader, transport.Append, question.encode())
 }
@@ -218,7 +220,8 @@ func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	if q.sent > 0 {
 		first = q.groups[0].stream
 	}
-	// If the leader waits for a batch that this follower has given up on, tell it to skip ahead.
+	// m.nextStream is the number of the command batch that the leader expects next. If this follower has given up on that batch, tell
+	// the leader to skip ahead.
 	if m.nextStream < first && q.streamTerm == m.term {
 		cancel := forwardMessage{term: m.term, incarnation: m.incarnation, stream: first - 1}
 		c.sendPayload(from, transport.Append, cancel.encode())

@@ -52,8 +52,8 @@ func (c *Core) checkDisk() {
 	c.state.DiskStalled = stalled
 }
 
-// sendHealth sends the three messages of the failure detector (notice, ping and probe) to each other member. A learner sends none to
-// other learners.
+// sendHealth sends the failure detector's messages to each other member; see [noticeMessage], [encodePing] and [probeMessage]. A
+// learner sends none to other learners.
 func (c *Core) sendHealth() {
 	notice := noticeMessage{condition: c.detector.ownCondition(), applied: c.state.Applied, memory: c.announcedMemory()}.encode()
 	// A member that is out of memory applies no membership changes, so its voter list may lack the current leader. Send the health

@@ -16,8 +16,8 @@ const (
 	retryInterval = 3 // minimum time between two transfers to a better voter, because each attempt delays the writes
 )
 
-// tenure tracks the progress and the leadership transfers of this leader in its current term. The timestamps are on the clock of
-// [Core.runTime].
+// tenure tracks the progress and the leadership transfers of this leader in its current term. Its timestamps come from [Core.runTime],
+// a clock that stops while the process is paused.
 type tenure struct {
 	commit         uint64 // the commit index at the time progressAt
 	progressAt     int64  // when the leader last committed an entry, or had a reason to wait
@@ -80,8 +80,8 @@ func (c *Core) checkLeadership() {
 	}
 	cutOffTooLong := cutOff && !d.within(cutOffLimit, t.unchallengedAt)
 	cannotCommit := !d.within(commitLimit, t.progressAt)
-	// A leader with a fault of its own hands over at once. Any other leader first collects health reports for one election timeout, so
-	// that it picks the right successor.
+	// A leader with a local fault is certain that it should transfer the leadership. Without such a fault, it first collects health
+	// reports for one election timeout, so that it picks the right successor.
 	isCertain := c.hasLocalFault() || !d.within(1, t.unchallengedAt)
 	mayTryAgain := !d.within(retryInterval, t.transferAt)
 

@@ -64,8 +64,8 @@ type memoryState struct {
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// This out-of-memory peer may only be sent snapshots with an index >= snapshotFrom, because older ones may be too large. 0 means
-	// that no snapshot has been requested for it yet.
+	// snapshotFrom is the lowest index of a snapshot that the leader may send to this peer while the peer is out of memory. Older
+	// snapshots may be too large. It is 0 until a snapshot has been requested for the peer.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -82,8 +82,8 @@ func (c *Core) setMemory(m Memory) {
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
 	leaderAnnouncesSize := leader != raft.None && leader != c.id && c.peer(leader).memory.size != 0
-	// Do not pause if the leader does not announce its data size. It runs an older Concord version, which would never send a smaller
-	// snapshot.
+	// A leader that does not announce its data size runs an older Concord version. It would never send a smaller snapshot, so do not
+	// pause to wait for one.
 	if !leaderAnnouncesSize {
 		return
 	}
@@ -115,7 +115,8 @@ func (c *Core) room() int64 {
 // announcedMemory returns the size in bytes that this member reports to its peers in a [noticeMessage].
 func (c *Core) announcedMemory() uint64 {
 	if c.state.Paused {
-		// A member that is out of memory reports how much it could hold, so that the leader can send a snapshot that fits.
+		// This member is out of memory. Report the size of the largest snapshot that it could load, so that the leader can send one
+		// that fits.
 		return uint64(max(c.room(), 0))
 	}
 	return uint64(max(c.memory.Size, 1))
@@ -126,7 +127,7 @@ func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	p := c.peer(from)
 	size := int64(min(m.memory, maxNumber))
 	if m.condition.paused {
-		// A member that is out of memory reports how much it could hold, not how much it uses.
+		// The peer is out of memory, so the size that it reports is the largest snapshot that it could load, not its current usage.
 		p.memory.room = size
 		return
 	}
@@ -207,8 +208,8 @@ func (c *Core) checkPause() {
 		m.peakSize = m.Size
 	}
 	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool { return id != c.id && slices.Contains(*c.state.withRoom, id) })
-	// A member whose memory is full stops applying entries if a majority of the voters still has room. The cluster can then keep
-	// accepting puts.
+	// A member whose memory is full is dispensable if a majority of the voters still has room. It then stops applying entries, so that
+	// the cluster can keep accepting puts.
 	dispensable := m.Full && c.state.OthersHaveRoom
 	outgrown := m.leaderSize > max(m.Limit, m.Size)
 	// Stay paused if applying the log would build a state that is too large for this member's memory.

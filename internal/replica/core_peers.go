@@ -31,8 +31,8 @@ type Peers struct {
 // Peer is the state of another member, as known to the leader.
 type Peer struct {
 	ID uint64
-	// SilentFor is how long the leader has not heard from the peer. Time in which the leader's process was suspended does not count.
-	// The value is at most max(time as leader, election timeout).
+	// SilentFor is how long the leader has not heard from the peer, not counting time in which the leader was suspended. It is capped
+	// at the time since the leader's election or at one election timeout, whichever is longer.
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64

@@ -40,10 +40,11 @@ func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool 
 	}
 	limit := 2
 	if c.writes.areSlow() {
-		// On slow disks, more entries in flight gave a higher throughput in benchmarks.
+		// Allow more uncommitted entries if the disk is slow. In benchmarks, this raised the throughput.
 		limit = 4
 	}
-	// A small batch waits for more commands, because one large entry is cheaper than two small ones.
+	// Check whether enough commands are waiting to justify another log entry. A few commands should wait for more, because one large
+	// entry is cheaper than two small ones.
 	manyCommands := count >= max(16, f.lastCount/2)
 	manyBytes := bytes >= min(largeEntry, int64(c.options.MaxEntryBytes)/2)
 	worthAnEntry := manyCommands || manyBytes

@@ -34,8 +34,8 @@ func (s Standing) Compare(other Standing) int {
 	return cmp.Or(slices.Compare(s.key(), other.key()), cmp.Compare(s.match, other.match))
 }
 
-// key returns the scores that rank a voter as a possible leader, the most important first. Higher is better. The voter's last
-// acknowledged log index (s.match) is not among the scores.
+// key returns the sort key that ranks a voter as a possible leader. Earlier elements take precedence, and higher values are better. The
+// key omits s.match, the voter's last acknowledged log index.
 func (s Standing) key() []int64 {
 	return []int64{
 		oneIf(s.responds),
@@ -79,8 +79,8 @@ func (c *Core) successor() (best uint64, standing Standing) {
 	return best, standing
 }
 
-// observeLeader counts a leader change as a failure of the previous leader; see [setbacks]. A leader that has announced its shutdown or
-// removal is exempt.
+// observeLeader checks whether the leader has changed. If so, it records a failure of the previous leader in its [setbacks], unless
+// that leader had announced its shutdown or removal.
 func (c *Core) observeLeader() {
 	previous, current := c.election.lastLeader, c.state.Leader
 	if current == raft.None || current == previous {

@@ -34,7 +34,8 @@ const maxReceived = 8
 // beginSnapshotIfDue reports whether the caller must take a snapshot now. If so, it marks the snapshot as in progress.
 func (c *Core) beginSnapshotIfDue() bool {
 	s := &c.snapshots
-	// A removed member takes no snapshots, because its disk must not record the removal. logWrites.storableCommit explains why.
+	// Start no snapshot if one is being taken, or if this member has been removed. A snapshot would store the removal on disk, and
+	// after a restart the member could no longer pass on entries that only it has; see logWrites.storableCommit.
 	if s.taking || c.writes.removal != 0 {
 		return false
 	}
@@ -78,7 +79,8 @@ func (c *Core) snapshotFailed() {
 
 // snapshotsRemoved truncates the Raft log after the snapshots older than the given index were deleted.
 func (c *Core) snapshotsRemoved(index uint64) {
-	// Keep the entries after the snapshot that raft uses, even if a newer snapshot is already on disk.
+	// Advance the index up to which the log may be truncated, but not past the snapshot that raft currently uses. raft still needs the
+	// entries after that snapshot.
 	c.snapshots.oldest = max(c.snapshots.oldest, min(index, c.storage.snapshot.Index))
 	if !slices.ContainsFunc(c.writes.pending, func(w pendingWrite) bool { return w.truncates }) {
 		c.truncateLog()
@@ -221,7 +223,8 @@ func (c *Core) offerSnapshot() {
 	if m == nil {
 		return
 	}
-	// Refuse the snapshot if the leader lacks entries that this member has committed. It could overwrite the only copy of them.
+	// Refuse the snapshot if the leader lacks an entry that this member has committed (LostIndex). Installing the snapshot could
+	// destroy the only copy of that entry.
 	if c.state.LostIndex != 0 {
 		c.snapshots.offered = nil
 		return
@@ -261,7 +264,8 @@ func (c *Core) readdressSnapshot() {
 
 // isInstalling reports whether this member is still installing a snapshot, and must therefore reject a new one.
 func (c *Core) isInstalling() bool {
-	// A member that lacks the memory to load its snapshot accepts a newer one, which may be smaller.
+	// Check whether the state machine has yet to load the current snapshot. Do not wait for a state machine that is paused for lack of
+	// memory, because a newer snapshot may be small enough to fit.
 	waitsForMachine := c.state.Applied < c.storage.snapshot.Index && !c.state.Paused
 	return c.snapshots.offered != nil || c.writes.installsSnapshot(1) || waitsForMachine
 }

@@ -45,7 +45,8 @@ func (t Task) endsWithChange() bool {
 
 // diskSize estimates the size of a log entry on disk, to decide when the next snapshot is due.
 func diskSize(e *raftpb.Entry) int64 {
-	// Round up, so that many tiny entries trigger a snapshot sooner. A restart then has fewer entries to read.
+	// Round the entry's size up to whole sectors, so that many tiny entries trigger a snapshot sooner. A restart then has fewer entries
+	// to read.
 	const sector = 512
 	return (int64(entryBytes(e)) + sector - 1) / sector * sector
 }

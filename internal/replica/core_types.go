@@ -213,7 +213,7 @@ type Response struct {
 type SnapshotInfo struct {
 	Index, Term uint64
 	ConfState   *raftpb.ConfState
-	// Time is the cluster time of the last entry in the snapshot, in milliseconds.
+	// Time is the timestamp of the last entry in the snapshot, in milliseconds on the cluster's replicated clock.
 	Time int64
 	// Size is the size in bytes of the state machine's data in the snapshot file.
 	Size int64
@@ -293,8 +293,8 @@ type State struct {
 	// NeededPaused is normally 0. If this leader's quorum depends on voters that are paused for lack of memory, it is the ID of one
 	// such voter.
 	NeededPaused uint64
-	// PausedRoom is the highest [Memory.Room] among the voters that are paused for lack of memory, in bytes, or 0 if there are none.
-	// Only the leader sets it.
+	// PausedRoom is the highest soft memory limit ([Memory.Room]) among the voters that are paused for lack of memory, in bytes, or 0
+	// if there are none. Only the leader sets it.
 	PausedRoom int64
 	// LostIndex is the index of an entry that this member has committed, but that a later leader does not have. Normally there is no
 	// such entry, and LostIndex is 0.

@@ -36,8 +36,8 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Record a MsgAppResp before validating it, so that the leader keeps sending entries even to a follower whose log has diverged. The
-	// follower needs these entries to notice the divergence; see checkCommitted.
+	// Note that the follower has answered a MsgApp, even if its answer fails the validation below. The leader then keeps sending
+	// entries to a follower whose log has diverged, which lets the follower detect the divergence; see checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}

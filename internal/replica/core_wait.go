@@ -57,8 +57,8 @@ func (c *Core) nextPeriodicTick() int64 {
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}
-	// Tick at least every two heartbeat intervals, so that a late tick reveals if the process was suspended. Suspended time must not
-	// count towards the election timeout.
+	// Wake up when the election timeout ends, but after two heartbeat intervals at the latest. A late wake-up then reveals that the
+	// process was suspended, and that time must not count towards the timeout.
 	left := c.election.timeout - (c.runTime() - c.election.timerStart)
 	return c.now + min(max(left, tick), 2*heartbeat)
 }
@@ -73,8 +73,8 @@ func (c *Core) hasShortTimer() bool {
 	return leaderMayChange || hasWork
 }
 
-// isRemoved reports whether this member has applied its own removal from the cluster. The member forgets this when it restarts;
-// logWrites.storableCommit explains why.
+// isRemoved reports whether this member has applied its own removal from the cluster. The removal is deliberately forgotten at a
+// restart, because the cluster may still need this member's vote and log entries; see logWrites.storableCommit.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 
 func (c *Core) heartbeatTicks() int {

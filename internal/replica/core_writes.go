@@ -87,7 +87,8 @@ func (c *Core) entriesCommitted(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		c.writes.committed = e.GetIndex()
 		if e.GetType() != raftpb.EntryNormal && removesMember(decodeChange(e), c.id) {
-			// The commit index on disk must stay below the entry that removes this member; see logWrites.storableCommit.
+			// Remember the index of the entry that removes this member, so that logWrites.storableCommit can keep the commit index on
+			// disk below it.
 			c.writes.removal = e.GetIndex()
 		}
 	}
@@ -158,7 +159,7 @@ func (c *Core) saveConfiguration() {
 
 // FinalWrite returns the log write that saves the commit index at a clean shutdown, or false if it is already saved.
 //
-// No log write may be running, but queued ones may be dropped. Do not call Step afterwards.
+// The caller must first wait for any running log write, but need not execute the queued ones. Do not call Step afterwards.
 func (c *Core) FinalWrite() (b Batch, necessary bool) {
 	b.State = c.storage.log.State()
 	commit := c.writes.storableCommit()
@@ -231,7 +232,7 @@ const (
 	minIdleCache  = 256 << 10
 )
 
-// cacheEntries passes durable log entries to raft's storage.
+// cacheEntries adds log entries that are already on disk to the in-memory cache from which raft reads them.
 func (c *Core) cacheEntries(entries []*raftpb.Entry) {
 	c.storage.append(entries)
 	if len(entries) > 0 && c.storage.bytes >= minIdleCache {

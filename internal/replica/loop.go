@@ -29,7 +29,7 @@ func (r *Replica) runCore() error {
 		r.awaitMoreCalls()
 		r.stepRequests()
 		r.dispatch(r.takeOutput())
-		// After takeOutput, r.core may have room for more proposals. Pass it the waiting requests until it accepts no more.
+		// Keep passing waiting requests to r.core until it accepts no more. Each takeOutput call can make room for more proposals.
 		for r.stepRequests() {
 			r.dispatch(r.takeOutput())
 		}

@@ -15,7 +15,8 @@ func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 	limit := r.memoryLimit.Load()
 	size := announced.neededMemory()
 	fits := limit == 0 || size <= limit
-	// If the cluster needs this out-of-memory member for a majority, accept even a snapshot that is too large.
+	// This member is needed for a majority if too few other voters have free memory and disk space. If it is also paused for lack of
+	// memory, it accepts even a snapshot that exceeds its memory limit.
 	isNeeded := s.Paused && !s.OthersHaveRoom
 	if fits || isNeeded {
 		return nil

@@ -23,10 +23,10 @@ type Options struct {
 	// NoLeaderTimeout is how long calls wait for a leader before they fail with
 	// ErrNoLeader. The default is 5 election timeouts.
 	NoLeaderTimeout time.Duration
-	// ReadLease lets the leader serve reads without asking a quorum; see [Replica.LeaderRead]. It requires that:
-	//   - a quorum of members sets it
-	//   - the members' clock rates differ by less than 1/8
-	//   - a member that may have had it on sets it again at restart, so that it honors the leases it has granted
+	// ReadLease lets the leader serve reads without asking a quorum; see [Replica.LeaderRead]. A quorum of members must enable it, and
+	// the members' clock rates must differ by less than 1/8.
+	//
+	// If ReadLease may have been enabled before a restart, enable it again, so that the member honors the leases that it has granted.
 	ReadLease bool
 	// UncheckedRemovals lets a leader accept a configuration change even if no majority of the resulting voters responds.
 	UncheckedRemovals bool

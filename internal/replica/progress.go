@@ -90,8 +90,8 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 	return r.id == 0 && len(r.next) == 1, nil
 }
 
-// concurrent returns how many reads are waiting to share the next ReadIndex request. It returns 0 if there is no point in waiting for
-// more reads.
+// concurrent returns how many reads are waiting to share the next ReadIndex request. It returns 0 if only one read is waiting, or if a
+// request is still in progress.
 func (r *readRounds) concurrent() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

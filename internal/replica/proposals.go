@@ -102,14 +102,14 @@ func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, 
 	if n == 1 {
 		g.group.CreatedAt = p.coreTime()
 	}
-	// The first command decides how long the batch waits for more commands.
+	// If this is the first command of the batch, wait for its delay, so that more commands can join the batch.
 	if delay > 0 && n == 1 {
 		g.delay = time.AfterFunc(delay, func() { p.delayPassed(g) })
 	}
 	if delay > 0 && g.delay != nil {
 		return w, false, nil
 	}
-	// A command without a delay ends the wait for the whole batch.
+	// This command must be proposed at once, so stop delaying the batch that contains it.
 	wasDelayed := g.endDelay()
 	hasDoubled := n >= 16 && n&(n-1) == 0
 	return w, wasDelayed || n == 1 || hasDoubled, nil

@@ -67,8 +67,7 @@ func (b *inbox) hasSpace(size int, limit int64) bool {
 	return b.bytes == 0 || b.bytes+int64(size) <= limit
 }
 
-// take removes and returns all queued inputs. The queue then uses the memory of the argument reuse
-// for new inputs.
+// take removes and returns all queued inputs. The queue stores later inputs in the given slice.
 func (b *inbox) take(reuse []Input) []Input {
 	clear(reuse)
 	b.mu.Lock()

@@ -274,7 +274,7 @@ func (s *raftStorage) compact(i uint64) error {
 	return nil
 }
 
-// sizeSample records how many bytes had been written to the log when it reached the given index, not counting that entry.
+// sizeSample records how many bytes had been written to the log before the entry with the given index.
 type sizeSample struct {
 	index   uint64
 	written int64

@@ -21,7 +21,8 @@ type Config struct {
 	ID uint64
 	// Cluster is the cluster ID. Snapshots contain it.
 	Cluster uint64
-	// LostIndex is the value that [State.LostIndex] had before a restart.
+	// LostIndex is the index of an entry that this member has committed but a later leader lacks, or 0. It carries [State.LostIndex]
+	// across a restart.
 	LostIndex uint64
 	// Machine is the state machine. The replica restores it from a snapshot.
 	Machine Machine

@@ -46,10 +46,8 @@ func (e *envelope) readHealthKind() healthKind {
 type noticeMessage struct {
 	condition condition
 	applied   uint64
-	// The meaning of this size, in bytes, depends on the sender:
-	//   - A member normally sends the size of its state machine.
-	//   - A member that is paused for lack of memory sends the size that it could hold.
-	//   - An older version of Concord sends 0.
+	// memory is the size of the sender's state machine in bytes. A member that is paused for lack of memory instead sends the largest
+	// size for which it has room. Older versions of Concord send 0.
 	memory uint64
 }
 

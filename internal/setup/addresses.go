@@ -49,7 +49,7 @@ func readAll(paths []string) (all [][]byte) {
 	return all
 }
 
-// moveProfile replaces the endpoint from with the endpoint to in the machine's client profile. It does nothing if that profile does not
+// moveProfile replaces an old endpoint with a new one in the client profile on this host. It does nothing if that profile does not
 // exist.
 func (l Layout) moveProfile(cluster, from, to string) error {
 	p, err := profile.Load(l.ProfileFile(cluster))

@@ -92,7 +92,7 @@ type Keys struct {
 
 // NewKeys creates a cluster secret and a certificate authority (CA). Pass version 1 for a cluster's first keys.
 func NewKeys(cluster string, version int) (Keys, error) {
-	// Each version needs a different CA name, because OpenSSL looks up a CA by name.
+	// Put the version number into the CA's name. OpenSSL looks up CAs by name, so a new CA must not reuse the name of an old one.
 	authority, err := certs.NewKeys(strings.TrimSuffix(fmt.Sprint(cluster, " authority ", version), " 1"), certs.AuthorityLifetime)
 	return Keys{Secrets: secret.New(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
 }
@@ -251,8 +251,8 @@ func (l Layout) setAsideRotatedKeys() error {
 	return vfs.OS().SyncDir(filepath.Dir(dir))
 }
 
-// keepOtherProfile protects the profile of another cluster with the same name from being overwritten. It renames that file, which may
-// contain the only copy of a token.
+// keepOtherProfile renames an existing client profile if it belongs to another cluster with the same name. Overwriting that file could
+// destroy the only copy of a token.
 func (l Layout) keepOtherProfile(s *State) error {
 	old, err := profile.Load(l.ProfileFile(s.Cluster))
 	if errors.Is(err, fs.ErrNotExist) || err == nil && old.ClusterID == s.ClusterID {

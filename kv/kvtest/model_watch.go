@@ -8,7 +8,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Watch implements [kv.Watcher]. w.Progress is in real time, not in cluster time.
+// Watch implements [kv.Watcher]. The interval w.Progress is measured in real time, not on the model's clock.
 func (m *Model) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	return func(yield func(kv.WatchBatch, error) bool) {
 		next, first, err := m.openWatch(ctx, &w)

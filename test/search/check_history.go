@@ -20,7 +20,7 @@ type history struct {
 	operations *lincheck.History
 
 	mu sync.Mutex
-	// seen contains further key changes that clients have observed, in requests that the linearizability check does not cover.
+	// seen contains the key changes that clients have seen in requests that are not checked for linearizability.
 	seen       []change
 	watches    []watchRecord
 	keyWatches []keyWatch
@@ -61,8 +61,8 @@ type watchRecord struct {
 type keyWatch struct {
 	watchRecord
 	key string
-	// memberSawAll is true if one member served the whole watch without loading a snapshot. Such a watch must survive any compaction
-	// that spares its undelivered events.
+	// memberSawAll is true if one member served the whole watch and saw every revision, without skipping any by loading a snapshot. A
+	// compaction may then end the watch only if it removes an undelivered event.
 	memberSawAll bool
 }
 
@@ -186,7 +186,8 @@ func (w keyWatch) check(all map[kv.Revision][]change) error {
 	if w.compacted == 0 {
 		return nil
 	}
-	// A compaction has ended the watch. That is correct only if the watch may have missed a change.
+	// The watch has failed because of a compaction. Look for a justification: a compacted revision that may contain an event that the
+	// watch has not delivered.
 	for revision := last + 1; revision <= w.compacted; revision++ {
 		changes, known := all[revision]
 		if !w.memberSawAll || !known || slices.ContainsFunc(changes, changesKey) {

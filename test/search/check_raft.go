@@ -26,8 +26,8 @@ type raftChecker struct {
 	hashes     map[uint64]uint64       // of the state, by index
 	lastChange uint64                  // the highest index of a membership change
 	votes      map[ballot]kv.MemberID
-	// The map forbidden holds the members that have lost their stored vote or log entries, each with an explanation. They must notice
-	// the loss and never send a Raft message again.
+	// forbidden contains the members that must never send a Raft message again, because they have lost their stored vote or log
+	// entries. The values describe the loss.
 	forbidden map[kv.MemberID]string
 	appends   map[[2]kv.MemberID]repeatedAppend // by leader and follower
 	suspended bool                              // while a disaster breaks the conditions of Raft
@@ -201,7 +201,8 @@ func (r *raftChecker) checkCampaign(name string, applied uint64, m *raftpb.Messa
 			changes = append(changes, index)
 		}
 	}
-	// After two membership changes, a majority of the old voters may not overlap with a majority of the new voters.
+	// A candidate must not have two unapplied membership changes. A majority of the voters that it knows might then not overlap with a
+	// majority of the current voters.
 	if len(changes) > 1 {
 		r.report.fail("%s campaigns without the membership changes at the indexes %v, which are in its log", name, changes)
 	}

@@ -33,7 +33,8 @@ func (c *cluster) checkCleanup() error {
 			if err := c.writeAndCutLog(p); err != nil {
 				return err
 			}
-			// Fail at once if there are too many snapshots. A retry would delete the old ones and hide the bug.
+			// Fail the test at once if the member has kept too many snapshots. Retrying would take another snapshot, which would delete
+			// the old ones and hide the bug.
 			if n := p.snapshotsAtSync.Load(); n > maxSnapshots {
 				c.report.fail("%s has kept %d snapshots, want at most %d", p.machine.name, n, maxSnapshots)
 			}
@@ -66,7 +67,8 @@ func (p *process) checkLeftovers(covered kv.Index) error {
 	if first := p.logStats().First; first <= covered {
 		return fmt.Errorf("the log still has entry %d, although the snapshots contain entry %d", first, covered)
 	}
-	// Temporary files can pile up only in the snapshot directory. Elsewhere they have fixed names.
+	// Look for leftover temporary files only in the snapshot directory. In other directories, temporary files reuse fixed names, so
+	// they cannot pile up.
 	names, _ := p.machine.disk.ReadDir(snapshotDir)
 	if slices.ContainsFunc(names, func(name string) bool { return path.Ext(name) == ".tmp" }) {
 		return fmt.Errorf("a temporary file remains among the snapshots %v", names)

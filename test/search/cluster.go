@@ -79,11 +79,12 @@ type machineState struct {
 	// A member is "parked" if it has exited and systemd would not restart it. It is "retired" if its host is switched off for good.
 	parked, retired bool
 	destroyed       bool // by a disaster
-	// refusals counts the member's exits with an error. It is reset by a successful start, and when the injected faults end.
+	// refusals counts how often the member has refused to run, that is, exited with an error. It is reset by a successful start, and
+	// when the injected faults end.
 	refusals int
 	exit     error // with which the member has last ended by itself
 
-	// These are the member's IDs at its last successful start, and at the last time that a fault damaged its disk.
+	// id is the member's ID at its last successful start. faultyID is the ID that it had when a fault last damaged its disk.
 	id, faultyID kv.MemberID
 
 	// These fields excuse failures.
@@ -98,11 +99,13 @@ func (s *machineState) markDamaged() {
 	s.faultyID = s.id
 }
 
-// endExcuses makes the test stop tolerating failures of this member. Call it when the cluster has recovered from an injected fault.
+// endExcuses clears the flags that excuse failures of this member, so that the test reports such failures again. Call it when the
+// cluster has recovered from an injected fault.
 func (s *machineState) endExcuses() {
 	s.diverged = false
 	s.removing = false
-	// A member may notice disk damage much later, so tolerate the damage until the member has rejoined with a new ID.
+	// Stop tolerating errors from a damaged disk only if the member has rejoined with a new ID since the damage. A member with the old
+	// ID may not have noticed the damage yet.
 	if s.id != s.faultyID {
 		s.damaged = false
 		s.oldCopy = false

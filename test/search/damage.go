@@ -139,8 +139,8 @@ func restoreOldCopy(a *action) {
 			})
 			return errors.Join(removeDurably(m.disk, dataDir), copyData(old, m.disk))
 		})
-		// Test that the member remembers on its own that it has lost log entries: disconnect or crash it as soon as it notices the
-		// loss.
+		// Wait up to five seconds for the member to notice that it has lost log entries, and then disconnect or crash it. This tests
+		// that it remembers the loss without help from its peers.
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		a.lasts = 10*time.Second + upTo(a.rng, 20*time.Second) // a member asks the others for 14 s whether it may heal

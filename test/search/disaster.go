@@ -335,7 +335,8 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	return nil
 }
 
-// checkLostWrite checks that p does not return the value "lost" for key.
+// checkLostWrite checks that the member process p no longer serves a write that the other members have lost. That write has set key to
+// the string "lost".
 func (a *action) checkLostWrite(p *process, key string) {
 	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 	defer cancel()

@@ -133,8 +133,8 @@ func (f processFile) Allocate(off, n int64) error {
 // Sync syncs the file, after any injected disk delay or hang.
 func (f processFile) Sync() error {
 	p := f.disk.process
-	// Delay only log segments and snapshots. Members sync other files under a mutex, and sleeping under a mutex can freeze virtual
-	// time.
+	// Simulate a slow sync only for WAL and snapshot files. Members hold a mutex while they sync other files, and sleeping with a mutex
+	// held can freeze the test's fake clock.
 	mayWait := strings.HasSuffix(f.name, ".wal") || path.Base(path.Dir(f.name)) == "snap"
 	if mayWait && !p.crashed.Load() {
 		time.Sleep(p.machine.state().syncDelay)

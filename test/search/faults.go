@@ -138,8 +138,8 @@ func (a *action) others() []*machine {
 	return slices.DeleteFunc(a.planned(), func(m *machine) bool { return m == a.target })
 }
 
-// momentWindow limits how long faults wait for the event that triggers them, counted from the start of a round. A fault whose
-// event has not occurred by then is skipped.
+// momentWindow is how long after the start of a test round a fault can wait for its moment, the event that triggers it. If the event
+// has not occurred by then, the fault is skipped.
 const momentWindow = faultWindow + 6*time.Second
 
 // runSteps injects the faults of the round r, and returns when all of them have ended.

@@ -82,7 +82,8 @@ func (c *client) readJournal(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// checkRecords checks that every revision missing from the middle of a history page is listed in page.Gaps.
+// checkRecords checks one page of results from the change history. Each revision between its first and last record must either have a
+// record or be listed in page.Gaps.
 func checkRecords(page kv.HistoryPage) error {
 	next := page.Records[0].Revision
 	for _, record := range page.Records {

@@ -71,7 +71,8 @@ func (a *action) checkWhileFailed() {
 
 // checkStatusOfWriter returns an error if a member that has just completed a write reports that the cluster has no majority.
 func checkStatusOfWriter(h kv.Health) error {
-	// Accept a status that has a majority but no leader, because the leader may be changing.
+	// Fail only if at most half of the voters are reported as up. A status that merely lacks a leader is acceptable, because the leader
+	// may be changing.
 	if !h.Serving() && h.Up <= h.Voters/2 {
 		return fmt.Errorf("can write, but reports %q", h.Summary)
 	}
@@ -87,7 +88,7 @@ func (a *action) checkTolerance(o *kv.Overview) {
 	isVoter := func(m *machine) bool {
 		return slices.ContainsFunc(o.Members, func(listed kv.MemberOverview) bool { return listed.Name == m.name && !listed.Learner })
 	}
-	// Leave out the target of the fault, which is already broken.
+	// List the voters that can be killed. a.others omits the member into which the test has already injected a failure.
 	voters := slices.DeleteFunc(a.others(), func(m *machine) bool { return !isVoter(m) })
 	a.rng.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
 	victims, survivors := voters[:health.Survives], voters[health.Survives:]

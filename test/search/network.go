@@ -43,8 +43,8 @@ func (c *cluster) dialServer(ctx context.Context, addr string) (net.Conn, error)
 	return trustedConn{Conn: conn, machine: planned[i]}, nil
 }
 
-// trustedConn is a connection that protects a client from wrong results. Its Read method fails if the test has deliberately corrupted
-// the member's data; see skipCommand.
+// trustedConn is a client connection that delivers only responses that can be trusted. Read fails once the test has deliberately
+// corrupted the member's data; see skipCommand.
 type trustedConn struct {
 	net.Conn
 	machine *machine

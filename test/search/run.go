@@ -233,8 +233,8 @@ func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (sto
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		last := ticks.Load()
-		// Measure how long the test makes no progress by counting short sleeps. A clock would keep running while the OS pauses this
-		// process, and make the test look frozen.
+		// Add up short sleeps to measure how long the test has stood still. Reading a clock instead would include any time for which
+		// the OS has suspended this process.
 		for still := step; sleep(ctx, step); still += step {
 			if now := ticks.Load(); now != last {
 				last = now

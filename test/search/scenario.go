@@ -180,7 +180,8 @@ func (d drawer) round() round {
 	return r
 }
 
-// mainFault randomly selects the main fault of a round. Faults that can occur only as the main fault are three times as likely as others.
+// mainFault randomly selects the fault around which a test round is built. Some faults cannot be injected on top of another one, so
+// this is their only chance; they get three times the weight.
 func (d drawer) mainFault() *fault {
 	rare := slices.DeleteFunc(slices.Clone(d.enabled), func(f *fault) bool { return !f.class.needsOwnRound() })
 	return pick(d.rng, slices.Concat(d.enabled, rare, rare)...)

@@ -101,7 +101,7 @@ func (c *client) endToken(ctx context.Context, token kv.NewAccessToken) error {
 func outlivesToken(watched <-chan bool, owner kv.KV, key string) bool {
 	select {
 	case result := <-watched:
-		// The result is true if the watch has received a value that it must not see.
+		// The watch has ended. It reports true if it delivered a value that was written after its token became invalid.
 		return result
 	case <-time.After(90 * time.Second):
 	}

@@ -92,7 +92,8 @@ func (c connection) withTimeout(ctx context.Context, limit time.Duration) (conte
 func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	result, err := c.Store.Txn(ctx, t)
 	if err != nil && c.process != nil && c.process.crashed.Load() {
-		// Replace the error of a crashed member, because a real client would never receive it.
+		// The member has crashed in the simulation. A real client would not receive its error, and would only see that it is
+		// unavailable.
 		err = kv.ErrUnavailable
 	}
 	if !c.isTrusted() {
@@ -293,7 +294,8 @@ func (c *client) updateOrCreate(ctx context.Context, conn connection) error {
 	key := c.newKey()
 	_, err := conn.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: key, Value: []byte(c.newValue()), IgnoreLease: true}}})
 	if errors.Is(err, kv.ErrKeyNotFound) {
-		// Create the key, so that a delayed duplicate of the rejected update would succeed and be detected.
+		// The update was rejected because the key is missing. Create the key now. If the cluster wrongly executes the update later, it
+		// then succeeds, and the test detects it.
 		_, err = kv.Put(ctx, conn, key, "created", kv.WithTTL(30*time.Second))
 	}
 	return err

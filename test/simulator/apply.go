@@ -28,8 +28,8 @@ type snapshotStore struct{ *snapshot.Store }
 
 func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
 
-// startLog wraps a member's log during startup, so that expectedLog also sees the writes made then. Installing a received snapshot
-// causes such a write.
+// startLog wraps a member's log during startup, and adds each write to the simulator's record of what the log must contain. A starting
+// member writes to its log when it installs a received snapshot.
 type startLog struct {
 	*wal.Log
 	expected *expectedLog

@@ -49,8 +49,7 @@ func (b *Bug) decide(f start.Facts, o start.Options) start.Decision {
 
 // replicaBug selects bugs to inject into the simulated goroutines of replica.Replica.
 type replicaBug struct {
-	// If ackBeforeWrite is true, the replica core is told that a log write is complete before the
-	// write has started.
+	// ackBeforeWrite is a bug that acknowledges a log write to replica.Core before the write has started.
 	ackBeforeWrite bool
 	// skipReadIndex serves linearizable reads without a read index. readBeforeApply serves them
 	// before the read index is applied. ignoreLeaseTime serves leader reads after the read lease
@@ -58,8 +57,8 @@ type replicaBug struct {
 	skipReadIndex, readBeforeApply, ignoreLeaseTime bool
 	// retryUnknown is a bug that repeats proposals whose outcome is unknown, so they can be executed twice.
 	retryUnknown bool
-	// If revokeWithoutTerm is true, the leader expires a lease with an ordinary revoke command.
-	// Such a command still takes effect after the leader's term has ended.
+	// revokeWithoutTerm is a bug that revokes expired leases without checking the leader's term. The revocation can then take effect
+	// after the leader has been replaced.
 	revokeWithoutTerm bool
 	// addVoters is a bug that adds new members as voters immediately, without first making them learners.
 	addVoters bool

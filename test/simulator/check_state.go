@@ -86,7 +86,8 @@ func (s *simulation) waitForApply() {
 		behind = max(behind, last-m.process.applyLoop.applied)
 	}
 	if behind > 0 {
-		// Without batching, an entry takes 2*applyTime on average. The factor 3 leaves a margin.
+		// Give the slowest member time to catch up. An unbatched entry takes 2*applyTime on average, so 3*applyTime per entry leaves a
+		// margin.
 		s.loop.run(s.loop.now + int64(400+3*behind)*int64(s.settings.applyTime))
 	}
 }

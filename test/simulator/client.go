@@ -28,8 +28,7 @@ type client struct {
 	seq      uint64
 	member   *member
 	attempts uint64 // number of attempts; responses to earlier attempts are discarded
-	// useCallers is true if some writes are requested by a user or with an access token. The
-	// permissions of this caller are checked.
+	// useCallers is true if the client sends some of its writes as a user or with an access token, to test the permission checks.
 	useCallers bool
 }
 

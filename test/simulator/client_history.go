@@ -117,7 +117,8 @@ func (h *clientHistory) check(budget time.Duration) (checked int) {
 			}
 		}
 		checked += len(ops)
-		// A timeout counts as a pass. Other checks still verify the revisions in the responses for this key.
+		// Fail only if porcupine proves that the history is not linearizable, not if it runs out of time. Other checks still verify the
+		// revisions in the responses.
 		if porcupine.CheckOperationsTimeout(registerModel, ops, budget) == porcupine.Illegal {
 			violate("history of key %q is not linearizable (%d operations)", k, len(ops))
 		}

@@ -17,8 +17,8 @@ func (m *member) checkComplete(index uint64) {
 	s := m.sim
 	for len(s.activeConfs) > 1 && s.activeConfs[1].index <= index {
 		s.activeConfs = s.activeConfs[1:]
-		// A majority of the new voters must have recorded on disk that the change is committed. Otherwise a restart could bring back
-		// the old voters, which may be gone.
+		// Check that a majority of the new voters has stored the commit index of the membership change. If not, a restart could bring
+		// back the old configuration, whose voters may be gone.
 		if !slices.ContainsFunc(s.activeConfs, s.isStored) {
 			violate("%s reports that the configuration change %d is complete, but no majority of the new voters has stored its commit index",
 				m, s.activeConfs[0].index)

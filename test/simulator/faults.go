@@ -48,7 +48,7 @@ func drawFaults(r random, names []string) []fault {
 	for _, f := range kinds {
 		f.interval = r.logUniform(500*time.Millisecond, time.Minute)
 		if slices.Contains([]string{"blackout", "flip", "delete", "old-copy"}, f.name) {
-			// Make blackouts and disk damage rarer than other faults.
+			// Make cluster-wide power failures and disk damage rarer than other faults.
 			f.interval *= 4
 		}
 		on := r.chance(2.0 / 3)
@@ -232,8 +232,8 @@ func (s *simulation) faultSlowDisk() {
 	if m == nil || slices.ContainsFunc(s.members, func(m *member) bool { return m.disk.slowUntil > s.loop.now }) {
 		return
 	}
-	// The fault must last long. Detecting a slow disk takes several writes, and a new leader waits ten election timeouts before any
-	// transfer.
+	// Keep the disk slow for 40 election timeouts, so that the leader has time to hand over its leadership. It needs several writes to
+	// notice the slow disk, and it does not hand over during its first ten election timeouts.
 	m.disk.slowUntil = s.loop.now + 40*int64(s.settings.election)
 	s.logf("%s: disk is slow until %v", m, time.Duration(m.disk.slowUntil))
 	s.loop.after(35*s.settings.election, func() {

@@ -26,8 +26,8 @@ type FormationBug struct {
 	Name string
 	// Settings is a callback that adjusts the simulation's settings, so that the injected bug is triggered more often.
 	Settings func(set *formationSettings)
-	// LoseRecord decides whether a crash loses rec, the bootstrap state that was saved last. If it returns true, the process restarts
-	// with the previously saved state, "old".
+	// LoseRecord reports whether a crash loses the most recently saved bootstrap record (rec). If so, the process restarts with the
+	// record before it (old).
 	LoseRecord func(old, rec *bootstrap.Record) bool
 	// Input is called before each input event is passed to the bootstrap state machine of a simulated process. It may change the event
 	// or the process.

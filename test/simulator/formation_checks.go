@@ -53,7 +53,7 @@ func (s *formation) checkRecord(p *formationProcess) {
 	s.checkSingleCluster()
 }
 
-// checkPromise checks that a server keeps its promise to be part of a new cluster.
+// checkPromise checks that the server p, having promised to join a proposed cluster, does not back out when it is too late to do so.
 func (s *formation) checkPromise(p *formationProcess) {
 	old := p.previousRecord.Proposal
 	if old == nil || p.record.Proposal != nil && p.record.Proposal.Cluster == old.Cluster {
@@ -63,7 +63,8 @@ func (s *formation) checkPromise(p *formationProcess) {
 	if p.previousRecord.Phase == bootstrap.Formed && p.previousRecord.ID == p.record.ID {
 		violate("%v leaves cluster %x", p, old.Cluster)
 	}
-	// A server must keep its promise to join a cluster once that cluster has a member besides its founder.
+	// The server p has withdrawn its promise to join a proposed cluster. Check that no server other than the proposer is already a
+	// member of that cluster.
 	for _, q := range s.processes {
 		if q != p && s.settings.expect > 0 && belongsTo(&q.record, old.Cluster) && q.record.ID != old.Proposer {
 			violate("%v drops its promise to cluster %x, but %v is a member", p, old.Cluster, q)
@@ -82,10 +83,11 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		// With a static peer list, a server may give up on this cluster and form another one if some server has lost its disk.
+		// Check whether the servers use a static peer list and one of them has lost its disk. In that case, a server may abandon the
+		// proposed cluster and form another one.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
-		// Each initial member must have promised to join the new cluster. The exception is a server that has moved on to another
-		// cluster after a disk loss.
+		// Check that q, an initial member of the new cluster, has promised to join it. If some server has lost its disk, q may instead
+		// belong to another cluster by now.
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))
 		}
@@ -95,8 +97,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// Skip a cluster if the server that proposed it has lost its disk. Its other members may never have learned that it was
-			// formed, so they may join a new one.
+			// Skip this earlier cluster, because the server that proposed it has lost its disk. The remaining members may never have
+			// learned that the cluster was formed, so they are allowed to join a new one.
 			continue
 		}
 		for _, m := range x.Members {

@@ -27,8 +27,8 @@ type formationSettings struct {
 	changeAddrs     bool
 	formationIO
 	formationFaults
-	// maxDuration is how long the servers may take to form the cluster, and duration is how long they took. Both count virtual time
-	// from the end of the faults.
+	// maxDuration is how long the servers may take to form the cluster, and duration is how long they took. Both are in virtual time,
+	// and start when the simulator stops injecting faults.
 	maxDuration, duration time.Duration
 }
 

@@ -16,8 +16,8 @@ import (
 
 // journalState contains what a simulation run needs to test the history feature, which records past changes in a journal.
 type journalState struct {
-	// This state machine serves only to add the client's identity to encoded commands, for the change history. It is nil if the history
-	// is disabled.
+	// encoder is used only for its method AppendAuthor, which adds the sender's identity to an encoded command. It is nil if the change
+	// history is disabled.
 	encoder *machine.Machine
 	random  random
 }
@@ -99,7 +99,7 @@ func (s *simulation) checkJournals() {
 		}
 		members, peers = append(members, m), append(peers, m.process.journal)
 		_, gaps := m.records()
-		// Only a received snapshot or a disk error excuses missing records.
+		// A member's journal may have gaps only if the member has received a snapshot or has had a disk error.
 		if len(gaps) > 0 && !m.mayLackRecords {
 			violate("%s has gaps in its journal: %v", m, gaps)
 		}

@@ -107,8 +107,8 @@ func (s *simulation) checkMajorityServes() {
 	})
 }
 
-// checkTruth checks the failure tolerance that the leader reports, which is the number of additional voters that can fail. It
-// stops that many voters, and requires that writes still succeed.
+// checkTruth checks that the leader tells the truth about how many more voters can fail. It stops that many voters, and requires that
+// writes still succeed.
 func (s *simulation) checkTruth() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)

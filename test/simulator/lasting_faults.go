@@ -14,7 +14,7 @@ func (s *simulation) failMinority() (majority, broken []*member) {
 	outside := (len(voters) - 1) / 2
 	for _, m := range voters[:1+s.faultRand.IntN(outside)] {
 		m.failed = true
-		// A failed voter counts as broken only if no change of leader would let it work again.
+		// Inject a permanent fault into m. The result is true if m now cannot work, no matter which member leads.
 		if s.failForGood(m, voters) {
 			broken = append(broken, m)
 		}

@@ -22,7 +22,7 @@ type memoryState struct {
 type memberMemory struct {
 	small     bool  // the member's memory limit is too low for largeData
 	fullUntil int64 // until this time, other allocations of the process use all its memory
-	// size is the size of the member's data as of its last applied log entry. The field applied is the index of that entry.
+	// These are the size of the member's data after its last applied log entry, and the index of that entry.
 	size    int64
 	applied uint64
 }

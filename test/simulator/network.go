@@ -102,7 +102,8 @@ func (n *network) transmit(r route, payload []byte) {
 	}
 	delay := n.settings.minLatency + n.random.exponential(n.settings.latency)
 	if n.hasFaults() && n.random.chance(n.settings.slowRate) {
-		// Delay this message, but not beyond the end of the fault phase. It holds up all later messages on its channel.
+		// Make this message up to 100 times slower, without delaying it past the time at which fault injection ends. Later messages on
+		// the same channel wait behind it.
 		delay = max(delay, min(100*delay, time.Duration(n.faultsUntil-n.loop.now)))
 	}
 	if n.settings.bandwidth > 0 {

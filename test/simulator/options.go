@@ -22,8 +22,8 @@ type Options struct {
 	Bug *Bug
 	// Faults contains the names of the faults to inject; if it is empty, the seed selects them.
 	Faults []string
-	// Shape selects a run with few requests, in which the autopilot must restore the configured number of voters and their
-	// distribution over zones; see shape.go.
+	// Shape selects a simulation that tests whether the autopilot restores the cluster's shape: the number of voters and their
+	// distribution over zones. It sends few requests; see shape.go.
 	Shape bool
 	// Lasting selects a run whose failures never end; see lasting.go.
 	Lasting bool
@@ -47,9 +47,8 @@ type Result struct {
 	Committed, Acknowledged, Starts, Elections, CheckedOps int
 	// FirstLevel and LastLevel are the feature levels of the cluster at the start and at the end.
 	FirstLevel, LastLevel uint32
-	// These fields count the snapshots that members installed while they were out of memory:
-	//   - PausedResets: the snapshot replaced the member's Raft log.
-	//   - PausedSkips: the log already contained the snapshot's index.
+	// PausedResets and PausedSkips count the snapshots that members installed while paused for lack of memory. In a reset, the snapshot
+	// replaced the Raft log. In a skip, the log already contained the snapshot's index.
 	PausedResets, PausedSkips int
 	// Stats contains more counters, as text.
 	Stats string

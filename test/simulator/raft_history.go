@@ -146,7 +146,7 @@ func (h *raftHistory) recordResults(member, index, results uint64) {
 	}
 }
 
-// recordTime records the cluster time of an entry. Cluster time must not decrease.
+// recordTime records the cluster's clock reading at a log entry, and checks that this clock has not gone backward.
 func (h *raftHistory) recordTime(member, index uint64, now int64) {
 	for i := index - 1; i > 0 && i+64 > index; i-- {
 		if t := h.clusterTimes[i]; t != 0 {

@@ -52,8 +52,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Below feature level 3, the cause of a removal is unknown. If the autopilot is on, assume that the member was absent: nothing else
-	// removes members in such a simulation.
+	// Find out whether the member was removed for being absent (unreachable). Clusters below feature level 3 do not record the cause.
+	// Assume absence if the autopilot is on, because the simulator then removes no members itself.
 	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
 	if wasAbsent {
@@ -62,8 +62,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	p.saveAndEnd()
 }
 
-// saveAndEnd saves member.json, and then kills and restarts the process. The caller must first record in p.file why the member's ID
-// must not be used again.
+// saveAndEnd retires the member's ID: it writes p.file to member.json, and then kills and restarts the process. The caller must first
+// record the reason in p.file, for example that the member was removed.
 func (p *process) saveAndEnd() {
 	m := p.member
 	if p.saveFile() == nil {

@@ -74,8 +74,8 @@ func (m *member) open() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Save the cluster ID even if the member has not joined yet. In the simulator, a new member runs Raft before the leader has added
-	// it.
+	// Update the member's identity file, and include the cluster ID even if the member has not joined yet. In the simulator, a new
+	// member runs Raft before the leader has added it.
 	p.file = facts.File
 	p.file.ID, p.file.ClusterID, p.file.JoinOnly = m.id, clusterID, false
 	p.file.StartCount++

@@ -104,7 +104,7 @@ func hideFields(p *types.Package) {
 			continue
 		}
 		if !strings.HasPrefix(p.Path(), module) {
-			// For a struct from another module, one placeholder replaces all fields.
+			// The struct belongs to another module, so replace all its fields with a single blank field.
 			named.SetUnderlying(types.NewStruct([]*types.Var{types.NewField(token.NoPos, p, "_", hidden(s), false)}, nil))
 			continue
 		}
@@ -224,7 +224,8 @@ func restoreNames(old, current *types.Package) (undo func()) {
 		if !ok || before.IsAlias() {
 			continue
 		}
-		// Skip the type unless its old name is now an alias. Without an alias, a rename is a real API change.
+		// Check whether the current package keeps the released type's name as an alias. Only then is renaming the type a compatible
+		// change.
 		alias, ok := current.Scope().Lookup(name).(*types.TypeName)
 		if !ok || !alias.IsAlias() {
 			continue

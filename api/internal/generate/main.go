@@ -66,10 +66,11 @@ func routes() []httpapi.Route {
 
 // generator builds the OpenAPI document. If the declaration of a route or a type is invalid, it adds an error to errs and continues.
 type generator struct {
-	// schemas maps the name of each type to its OpenAPI schema. The field types maps the same names to the Go types.
+	// These two maps hold the OpenAPI schema and the Go type for each type name.
 	schemas *yaml.Node
 	types   map[string]reflect.Type
-	// extraTags holds the struct tags from [wire.ExtraTags]. The map "unused" holds those that no field has received yet.
+	// extraTags holds the struct tags from [wire.ExtraTags]. The map "unused" starts as a copy, and each tag is deleted from it when
+	// the generator finds the tag's field.
 	extraTags, unused map[string]reflect.StructTag
 	errs              []error
 }

@@ -66,8 +66,8 @@ func (g *generator) parameter(p wire.Param) *yaml.Node {
 
 func (g *generator) requestBody(d *httpapi.Declaration) *yaml.Node {
 	body, content := mapping(), mapping("schema", g.schema(d.Request))
-	// The server treats a missing request body as {}. So the body is optional, unless it has a required field or the endpoint declares
-	// an example.
+	// Mark the request body as required if it has a required field or an example. Any other body is optional, because the server treats
+	// a missing body as {}.
 	if slices.ContainsFunc(g.fields(d.Request), func(f field) bool { return f.required }) || d.Example != "" {
 		set(body, "required", true)
 	}

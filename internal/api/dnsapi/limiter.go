@@ -25,7 +25,8 @@ type limiter struct {
 	seed     maphash.Seed
 
 	mu sync.Mutex
-	// Networks with the same hash share a token bucket. A full bucket holds one second's worth of responses.
+	// buckets holds the rate limiter's token buckets, indexed by a hash of the client's network. A full bucket allows one second's
+	// worth of responses.
 	buckets [4096]struct {
 		fullAt  time.Duration // the time at which the bucket is full again
 		slipped bool          // the last verdict above the limit was slip

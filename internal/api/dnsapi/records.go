@@ -149,8 +149,8 @@ func targetsFit(targets []target, domain string, space int) bool {
 
 // additionalSize returns the maximum encoded size of the A or AAAA record for an SRV target.
 func (r *response) additionalSize(record dns.RR) int {
-	// Assume that the record's name is compressed only while the message is small. DNS compression cannot refer to names beyond the
-	// first 16 KiB.
+	// Use the record's compressed size if the message is still below 16 KiB. A DNS compression pointer cannot refer to a name beyond
+	// that offset.
 	if r.size < 1<<14-maxName {
 		return recordSize(record)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/internal/keys/retry"
 )
 
-// A member without a leader may have stale records. It cannot tell whether it is partitioned, or whether the whole cluster has no
-// leader. So it still answers DNS queries, but late. Resolvers then prefer a member with current records, if there is one.
+// These constants control how a member without a leader answers DNS queries. Its records may be stale, so it delays its answers to make
+// resolvers prefer other members. It does not refuse to answer, because the other members may have no leader either.
 const (
 	// staleDelay is how long a member without a leader delays its DNS responses, so that resolvers prefer other members. The value
 	// suits common clients:
@@ -70,7 +70,8 @@ func (s *Server) delay(ctx context.Context, wg *sync.WaitGroup, packet []byte, r
 
 // markStale marks a DNS response as possibly outdated, because this member has no leader.
 func (r *response) markStale() {
-	// Return an error instead of "not found", because other members may know of a newly registered service.
+	// Turn a "not found" response into an error. This member's data may be stale, so the service may have been registered without its
+	// knowledge.
 	if r.Rcode == dns.RcodeNameError || r.noEndpoints {
 		r.failStale()
 		return

@@ -61,7 +61,7 @@ func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	}
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
 		for _, op := range ops {
-			// A nested transaction may use only the part of the limit that its parent has left over.
+			// A nested transaction shares the limit maxOps with its parent, so subtract what the parent uses.
 			if err := checkOp(op, maxOps-most); err != nil {
 				return err
 			}

@@ -85,8 +85,8 @@ func OriginOf(ctx context.Context) gate.Origin {
 	if !ok || p.Addr == nil {
 		return gate.Origin{}
 	}
-	// A call is plain gRPC unless it comes from the JSON gateway, whose connection is in memory (bufconn) and has no ID. Check both,
-	// because an application that embeds Concord can use bufconn too.
+	// Check whether the call is plain gRPC rather than from the JSON gateway. The gateway's connection has no ID and uses an in-memory
+	// network. The network alone is no proof, because an application that embeds Concord can use it too.
 	if id := gate.ConnOf(p.LocalAddr); id != 0 || p.Addr.Network() != GatewayNetwork {
 		return gate.Origin{Addr: p.Addr, Conn: id, Interface: gate.GRPC}
 	}

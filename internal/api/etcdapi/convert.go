@@ -43,7 +43,8 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 //
 // Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
-	// Only etcd's clients get the limit applied before sorting. Clients that use Concord's extensions do not.
+	// wanted is true if the client has asked for Concord's extensions. For such a client, the keys are always sorted before the limit
+	// is applied.
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0
 }

@@ -41,7 +41,8 @@ func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 		}
 		expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
 		if s := a.cluster.Status(); s.Blocked && !expectsError && wire.NeedsRepeatStatus(ctx, name) {
-			// This status makes etcd's Go client try its next endpoint. By itself, the client avoids only members that have stopped.
+			// Return a status that makes etcd's Go client retry at its next endpoint. Otherwise the client would keep using this
+			// member, which is running but cannot write.
 			return nil, wire.RepeatStatus()
 		}
 		return response, err

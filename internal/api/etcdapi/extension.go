@@ -39,7 +39,7 @@ func writeFields(request proto.Message) (x *extension.WriteRequest, id kv.Reques
 // ttlOf returns the TTL of a write request.
 func ttlOf(x *extension.WriteRequest) time.Duration {
 	if x.GetTtlMs() > uint64(kv.MaxTTL/time.Millisecond) {
-		// A huge TTL could overflow a time.Duration. Return one that is just large enough for the store to reject.
+		// Cap the TTL, so that it cannot overflow a time.Duration. The result is still above kv.MaxTTL, so the store rejects it.
 		return kv.MaxTTL + time.Millisecond
 	}
 	return time.Duration(x.GetTtlMs()) * time.Millisecond

@@ -38,7 +38,8 @@ func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 			r.previous = nil
 		}
 	}
-	// Do not delay a client that has renewed recently. It may be renewing many leases one by one, and the delays would add up.
+	// Do not delay the lease renewal if this connection has recently sent another one. The client may be renewing many leases one by
+	// one, and the delays would add up.
 	if _, ok := r.current[conn]; ok {
 		return false
 	}

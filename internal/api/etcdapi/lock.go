@@ -66,8 +66,8 @@ func (s lockServer) unlock(ctx context.Context, r, resp lockpb.Message) error {
 	found, err := s.store.Range(ctx, kv.Range{Key: key, KeysOnly: true})
 	switch {
 	case err == nil:
-		// Do not delete a key that is created after the read above. If the deletion is delayed, the client may have acquired the lock
-		// again with the same key.
+		// Delete the lock key only if it already existed at found.Revision. If this unlock request is slow, the client may acquire the
+		// lock again in the meantime, and must not lose it.
 		t.Compare = []kv.Compare{{Key: key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)}}
 	case !errors.Is(err, kv.ErrPermissionDenied): // as in etcd, the permission to write is sufficient
 		return err
@@ -199,13 +199,14 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
-	// If the lease was created just for this call, no retry can be using the lock key. It is then always safe to delete the key.
+	// A private lock key can always be deleted. Its name contains the ID of a lease that was created for this call, so no other call
+	// uses the key.
 	if c.isPrivate {
 		_, _ = a.resign(ctx, c.key, c.created) // if this fails, the lease expires
 		return
 	}
-	// Do not delete the key if it now holds the lock. The client may have retried with the same key, and been told that it has the
-	// lock.
+	// Delete the client's key only if it is still waiting behind an older key. Otherwise the key holds the lock, and a retried Lock
+	// call may already have told the client so.
 	noOlderKey := kv.Compare{
 		Key: c.prefix, End: kv.Prefix(c.prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(c.created - 1),
 	}

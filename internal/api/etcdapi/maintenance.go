@@ -28,8 +28,8 @@ func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.
 	}
 	st := s.cluster.Status()
 	inUse := gate.StoreSize(&st)
-	// For etcd's clients, keep DbSizeInUse between 1 and DbSize, because etcd never reports 0, and etcdctl subtracts DbSizeInUse from
-	// DbSize.
+	// If the client does not want Concord's extensions, clamp DbSizeInUse to the range from 1 to DbSize. etcd never reports 0, and
+	// etcdctl computes DbSize - DbSizeInUse.
 	if !x.GetWanted() {
 		inUse = min(max(inUse, 1), st.MemoryBytes)
 	}

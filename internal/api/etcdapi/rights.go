@@ -46,7 +46,7 @@ var rights = map[string]right{
 
 	"/etcdserverpb.Watch/Watch": checkedByStore,
 
-	// If keys are attached to a lease, the store also checks the user's permissions for them.
+	// For the lease methods, the store additionally checks that the user may access the keys attached to the lease.
 	"/etcdserverpb.Lease/LeaseGrant":      anyUser,
 	"/etcdserverpb.Lease/LeaseRevoke":     anyUser,
 	"/etcdserverpb.Lease/LeaseKeepAlive":  checkedByStore,

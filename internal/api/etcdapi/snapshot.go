@@ -39,8 +39,8 @@ func (s *maintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenanc
 	if s.caps.Image == nil {
 		return rpctypes.ErrGRPCNotCapable
 	}
-	// Do not send a snapshot if this member's data may be wrong. Such a member rejects reads, so try one. A permission error does not
-	// matter here.
+	// Do a test read, because a member whose data may be wrong rejects reads and must not send a snapshot either. A permission error
+	// from this read is ignored.
 	_, err = s.store.Range(stream.Context(), kv.Range{Key: []byte{0}, CountOnly: true, Level: kv.Eventual})
 	if kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrCorrupt) {
 		return toStatus(err)

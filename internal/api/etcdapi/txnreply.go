@@ -15,7 +15,8 @@ type txnReply struct {
 	changed  bool
 }
 
-// fromTxn converts the result of a transaction to etcd's response, without the header. Pass true to include Concord's extension fields.
+// fromTxn converts the result of a transaction to etcd's response, without the header. If wanted is true, the response includes the
+// fields that Concord adds to etcd's API.
 func fromTxn(r *pb.TxnRequest, t *kv.TxnResult, wanted bool) *pb.TxnResponse {
 	reply := txnReply{wanted: wanted, revision: t.Revision}
 	if changes(t) {

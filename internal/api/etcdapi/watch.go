@@ -313,8 +313,8 @@ func (ws *watchStream) deliver(w *watch, b kv.WatchBatch) bool {
 			ws.send(&pb.WatchResponse{Header: ws.header(b.Revision, w.wanted), WatchId: w.id})
 		}
 		if p := &ws.progress; p.pending && w.synced < p.minRevision {
-			// The client's progress request cannot be answered until this watch has reached p.minRevision. Ask the store for the
-			// watch's progress again.
+			// Ask the store again how far this watch has got. The client is waiting for a progress response, which cannot be sent until
+			// this watch has caught up.
 			w.requestProgress()
 		}
 		ws.finishProgress()
@@ -354,7 +354,8 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)
-		// Clients expect revisions in ascending order. So hold back events that are newer than the pending progress response.
+		// While a progress response is pending, hold back the events that have a higher revision than it. They must follow that
+		// response, because clients expect revisions in ascending order.
 		if p := &ws.progress; p.pending {
 			for n > 0 && events[n-1].KV.ModRevision > p.minRevision {
 				n--
@@ -385,8 +386,8 @@ func (ws *watchStream) isActive(w *watch) bool { return !ws.closed && ws.watches
 // sendCreated confirms to the client that the watch w was created. The caller holds mu.
 func (ws *watchStream) sendCreated(w *watch, at kv.Revision) {
 	w.created = true
-	// A watch without a start revision must report exactly the revision at which it was created. The client resumes from there if it
-	// reconnects.
+	// Report the latest revision only if the watch has an explicit start revision. Other watches must report the revision at which they
+	// were created, because a client that reconnects resumes from it.
 	if w.start != 0 {
 		at = max(at, ws.api.currentHeader().Revision)
 	}
@@ -466,7 +467,8 @@ func (ws *watchStream) fail(w *watch, err error) {
 // up to date.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
-	// The store ends a watch only when the watch's callback returns false. Request progress to make the store run that callback.
+	// Request a progress notification, so that the store calls this watch's callback once more. The callback then returns false, which
+	// is the only way to end the watch in the store.
 	w.requestProgress()
 	ws.progress.wake.Broadcast() // w may be waiting in waitForProgress
 }

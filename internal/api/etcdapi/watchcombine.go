@@ -24,8 +24,8 @@ type deferrer interface {
 type combinedResponses struct {
 	allowed bool        // the gRPC stream accepts batches
 	batch   *flat.Batch // nil unless a call of finishCombining is pending
-	// These fields describe the last response in the batch: its header, and whether the client has requested Concord's extra header
-	// fields.
+	// header is the header of the last response in the batch. The field "wanted" is true if the client has asked for Concord's extra
+	// fields in that header.
 	header *pb.ResponseHeader
 	wanted bool
 }

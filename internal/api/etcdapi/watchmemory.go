@@ -13,7 +13,8 @@ import (
 const (
 	// blockedWatchBytes estimates the memory of a watch that is waiting to send: its goroutine and its events.
 	blockedWatchBytes = 12 << 10
-	// blockedBatch is the number of waiting watches for which a stream reserves memory at a time.
+	// blockedBatch is a number of watches. A stream reserves memory for watches that are blocked on sending in batches of this size,
+	// not one by one.
 	blockedBatch = 64
 	// smallWatchBytes is how many bytes the start and end keys of a watch may have before the watch must reserve extra memory; see
 	// [gate.CallerLimits.AddWatch].
@@ -70,7 +71,8 @@ func (ws *watchStream) lockForWatch() {
 		return
 	}
 	defer ws.memory.blocked.Add(-1)
-	// If the client stops reading, watches pile up here. End the stream once they use too much memory.
+	// Count the watches that are blocked on sending, and reserve memory for each batch of them. They pile up if the client stops
+	// reading, so end the stream when the reservation fails.
 	if ws.memory.blocked.Add(1)%blockedBatch == 0 {
 		if remove, err := ws.memory.limits.Add(blockedBatch * blockedWatchBytes); err != nil {
 			ws.cancel(toStatus(kv.ErrSlowReader))

@@ -27,8 +27,8 @@ type progress struct {
 	// minRevision is the revision that all watches must reach before the progress response is sent. Newer events are held back until
 	// then, because clients expect revisions in ascending order.
 	minRevision kv.Revision
-	// This is the highest revision that [watch.Admit] has allowed a watch to send. Later progress responses must not report a lower
-	// one.
+	// admitted is the highest revision that [watch.Admit] has allowed a watch to send. Later progress responses must report at least
+	// this revision.
 	admitted kv.Revision
 	wake     sync.Cond
 }
@@ -101,7 +101,8 @@ func (ws *watchStream) finishProgress() {
 // mu.
 func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	p := &ws.progress
-	// Clients expect revisions in ascending order, so a progress response for an older revision must be sent first.
+	// Wait while a progress response for a revision below rev is pending. It must be sent first, because clients expect revisions in
+	// ascending order.
 	for p.pending && rev > p.minRevision {
 		w.synced = rev - 1 // batches are complete and in order
 		ws.finishProgress()
@@ -173,7 +174,8 @@ const eventsField protowire.Number = 11
 func encodeEvent(e *kv.Event) []byte         { return marshalEvent(e, false) }
 func encodeExtendedEvent(e *kv.Event) []byte { return marshalEvent(e, true) }
 
-// marshalEvent encodes e as one element of the protobuf field WatchResponse.events. Pass true to include Concord's extension fields.
+// marshalEvent encodes e as one element of the protobuf field WatchResponse.events. The argument "wanted" says whether the client wants
+// Concord's extension fields.
 func marshalEvent(e *kv.Event, wanted bool) []byte {
 	p := &mvccpb.Event{Kv: fromKV(new(mvccpb.KeyValue), &e.KV, wanted)}
 	if e.Type == kv.DeleteEvent {

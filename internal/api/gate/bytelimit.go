@@ -22,8 +22,8 @@ type byteLimit struct {
 	held atomic.Int64
 }
 
-// BeginWrite adds n bytes to the total size of the running requests, or returns
-// [kv.ErrOverloaded]. The caller must call EndWrite(n) when the request ends.
+// BeginWrite admits a write request of n bytes. It returns [kv.ErrOverloaded] if the requests in progress would then exceed their
+// [byteLimit]. After a success, the caller must call EndWrite(n) when the request ends.
 func (g *Gate) BeginWrite(n int) error {
 	if n < smallRequest || n >= largeRequest {
 		return nil

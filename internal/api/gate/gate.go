@@ -51,7 +51,8 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// These stores run each call as the user in the call's context. For the difference between them, see [Gate.Renewing].
+	// Both stores run each call as the user in the call's context. The second also lets a long call continue when users or roles
+	// change; see [Gate.Renewing].
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.

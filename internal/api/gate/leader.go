@@ -21,8 +21,8 @@ var ErrBlocked = &kv.Error{
 	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
 }
 
-// RequireProgress keeps a client from waiting on a member that is out of memory or cannot write its log. If that state lasts for
-// [Config.NoLeader], it calls cancel([ErrBlocked]). See also [Gate.RequireLeader].
+// RequireProgress calls cancel([ErrBlocked]) if this member is out of memory, or cannot write its log, for the duration
+// [Config.NoLeader]. This keeps a client from waiting on a stuck member. See also [Gate.RequireLeader].
 func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }

@@ -65,8 +65,8 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 		if err == nil {
 			return res, nil
 		}
-		// A request from the JSON gateway keeps its memory until the response is sent, even after Release. Record that, because a
-		// request that holds memory could deadlock if it waited for more.
+		// For a request from the JSON gateway, Release frees no memory until the response is sent. Set holdsOther, so that the request
+		// does not wait for more memory while it holds some, which could deadlock.
 		if m.release != nil && m.from.Interface == Gateway {
 			m.holdsOther = true
 		}

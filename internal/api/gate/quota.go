@@ -69,8 +69,8 @@ func (q *quotaStore) reserve(ctx context.Context, cost int64) error {
 	}
 	a := kv.Alarm{Member: st.Member, Type: kv.AlarmNoSpace}
 	if !slices.Contains(q.gate.cfg.Capabilities.Alarms.Alarms(), a) {
-		// Raise the alarm even if the caller has no right to do so. Ignore an error of
-		// SetAlarm: the caller's write is rejected anyway.
+		// Raise the NOSPACE alarm without the caller's identity, because the caller may lack permission to set alarms. Ignore the
+		// error: the caller's write is rejected in any case.
 		_, _ = q.gate.cfg.Capabilities.Alarms.SetAlarm(kv.WithoutCaller(ctx), a, true)
 	}
 	return kv.ErrNoSpace

@@ -12,7 +12,7 @@ import (
 // auth revision.
 func (g *Gate) IsCurrent(ctx context.Context) bool {
 	c := kv.CallerOf(ctx)
-	// The auth revision matters only for callers with a certificate or a JSON Web Token.
+	// Skip the check unless the caller uses a certificate or a JSON Web Token. Other callers do not depend on the auth revision.
 	if g.auth == nil || c == nil || c.Token != 0 || c.AuthRevision == 0 {
 		return true
 	}
@@ -20,11 +20,10 @@ func (g *Gate) IsCurrent(ctx context.Context) bool {
 	return !auth.Enabled || c.AuthRevision >= auth.Revision
 }
 
-// Renewing wraps a store for long requests, such as waiting for a lock. Without it, any change of users or roles can fail such a
-// request with [kv.ErrAuthOldRevision]. With it, the request continues with its new permissions, unless its user was deleted or has a
-// new password.
+// Renewing wraps a store so that long requests, such as waiting for a lock, do not fail with [kv.ErrAuthOldRevision] when users or
+// roles change. A request continues with its new permissions, unless its user was deleted or has a new password.
 //
-// The request must already be authenticated. Its auth revision must have been up to date when it started; see [Gate.IsCurrent].
+// Use it only for authenticated requests for which [Gate.IsCurrent] was true at their start.
 func (g *Gate) Renewing(store kv.Store) kv.Store {
 	return &renewingStore{g, store}
 }

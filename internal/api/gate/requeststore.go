@@ -61,8 +61,8 @@ func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 	return Read(&s.memory, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
 }
 
-// Watch frees the memory reserved for this store's previous result, and starts a watch. A watch can wait for minutes, which is too long
-// to keep that memory from other requests.
+// Watch starts a watch. It first releases the memory reserved for the result of the previous call on s, so that other requests can use
+// this memory while the watch waits.
 func (s *RequestStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	s.releaseLastResult()
 	return s.Store.Watch(ctx, w)
@@ -89,7 +89,8 @@ func (s *RequestStore) Reserve(bytes int64) error {
 	}
 	step := max(bytes-s.collected, s.collected/4) // few reservations for a growing result
 	release, err := s.memory.limits.ReserveResult(s.memory.ctx, s.memory.from, step, false)
-	// Advise the user to select fewer keys. A retry alone may not help, because this request itself may have used up the memory.
+	// If the memory cannot be reserved, advise the user to select fewer keys. A retry alone may not help, because this request itself
+	// may have used up the memory.
 	if errors.Is(err, kv.ErrOverloaded) {
 		return kv.WithNextStep(err, fmt.Sprintf("the request needs at least %d KiB for keys and values, and this memory is not free; "+
 			"if it fails again, select fewer keys or raise --memory-limit", bytes>>10))

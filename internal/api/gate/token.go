@@ -83,8 +83,8 @@ func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 		return
 	}
 	go func() {
-		// Using a login token extends it, but only in the second half of its TTL. Use it often enough to get several chances in that
-		// half.
+		// Use the login token eight times per TTL to keep it from expiring. Several uses then fall into the second half of the TTL, the
+		// only time when a use extends the token.
 		for retry.Sleep(ctx, cmp.Or(g.cfg.Tokens.ttl, SimpleTokenTTL)/8) {
 			// Ignore the error: if the token is invalid, the next store call of the request fails anyway.
 			_, _ = g.caller(ctx, c)
@@ -110,8 +110,8 @@ func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error)
 	return g.auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
-// mayBeNewer reports whether this member may lag too far behind to know the token. It may not even know yet that authentication is
-// enabled.
+// mayBeNewer reports whether the token may be newer than the state that this member has applied. A lagging member would not know such a
+// token, and might not even know that authentication is enabled.
 func (g *Gate) mayBeNewer(token string) bool {
 	if strings.HasPrefix(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix) ||
 		g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {

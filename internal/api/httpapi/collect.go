@@ -10,9 +10,10 @@ import (
 // copiesOfText*n, where n is the number of key and value bytes that the handler keeps.
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
-// Collecting wraps a store for an HTTP handler that keeps the results of several reads. Each read then reserves memory for its result.
+// Collecting wraps a store so that each read reserves memory for its result. It is for HTTP handlers that collect the results of
+// several reads.
 //
-// The callback returns how many bytes the handler keeps of a key-value pair.
+// Given a key-value pair, the callback returns how many of its bytes the handler keeps in memory.
 func Collecting(s Store, text func(*kv.KeyValue) int) Store {
 	return &collectingStore{Store: s, text: text}
 }

@@ -33,7 +33,8 @@ type recentClient struct {
 	last time.Time
 }
 
-// admit remembers the client ID of a request. It rejects a new ID if the user has too many.
+// admit records that user has sent a request with the given client ID. It rejects a new ID if the user has recently used too many
+// different IDs.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -47,8 +48,8 @@ func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 		return nil
 	}
 	r.expire(now)
-	// Leave room for other users: a user gets another slot only while it holds fewer slots than are free. There are 2*userLimit slots
-	// in total.
+	// Reject the new client ID if this user already has at least as many IDs as there are free places in r.byID. This leaves room for
+	// other users. The capacity of r.byID is 2*userLimit.
 	if r.perUser[user] >= 2*userLimit-len(r.byID) {
 		return kv.WithNextStep(kv.ErrTooManyClients,
 			"wait up to five minutes; send Concord-Request-ID: CLIENT:NUMBER, with the same CLIENT in all requests of a process")

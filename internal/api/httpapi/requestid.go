@@ -27,8 +27,8 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
 		user = trust.AuthorName(c)
-		// Token names can be reused, so also add the ID of the token. Otherwise a new token with other permissions could receive the
-		// results that were saved for the old token.
+		// Identify an access token by its ID as well as its name, because names can be reused. Otherwise a new token could repeat a
+		// request ID of the old token, and receive a saved result that it may not read.
 		if strings.HasPrefix(user, "token:") {
 			user += " " + strconv.FormatUint(c.Token, 16)
 		}
@@ -122,8 +122,8 @@ func (s *onceStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return res, nil
 }
 
-// checkResult returns an error if res does not match the operations of t. In that case, res is the saved result of an
-// earlier request with the same request ID.
+// checkResult returns an error if the result res does not match the operations of t. A mismatch means that the request ID was used
+// before, and the store has returned the result of that earlier request.
 func checkResult(t *kv.Txn, res *kv.TxnResult) error {
 	ops := t.Success
 	if !res.Succeeded {

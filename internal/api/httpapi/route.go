@@ -74,8 +74,8 @@ type Route struct {
 	// the server calls [Request.RejectConditions].
 	Conditional bool
 	// These fields say which optional headers the route supports. A route that writes data rejects the unsupported ones.
-	//   - RequestID: the headers that make retries safe. They protect only the handler's first write transaction, so the handler must
-	//     make its change there.
+	//   - RequestID: headers such as Idempotency-Key, which make retries safe. The handler must make its change in its first write
+	//     transaction, because later ones are not deduplicated.
 	//   - Fence: the fencing token of a lock, [wire.FenceHeader].
 	RequestID, Fence bool
 	// Declaration describes the typed API endpoint ([wire.Endpoint]) that this route implements. It is nil for routes that serve raw
@@ -112,8 +112,8 @@ type Member struct {
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)
 
-	// These fields track the client IDs and the Idempotency-Key headers of recent requests. Each has its own size limit, so that a
-	// flood of idempotency keys cannot crowd out the client IDs.
+	// These two tables hold the client IDs and the Idempotency-Key headers of recent requests. Each table has its own size limit, so
+	// that a flood of idempotency keys cannot evict the client IDs.
 	clients, idempotencyKeys recentClients
 }
 

@@ -147,8 +147,7 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	}
 	if err != nil {
 		s.log.Warn("cannot finish a login with a browser", "issuer", i.Name, "error", err)
-		// Test the connection by fetching the issuer's signing keys. If the fetch fails too, the method Findings reports the issuer as
-		// unreachable.
+		// Fetch the issuer's signing keys to test whether the issuer is reachable. If it is not, [Service.Findings] will report that.
 		s.nextFetch(i)
 		return "", kv.WithNextStep(kv.Errorf(kv.Unavailable, "the issuer %s is unreachable", i.Name),
 			"try again, or use another member; the log of this member has the cause")
@@ -169,8 +168,8 @@ func (s *Service) setRejectedSecret(i trust.Issuer, secret *string) {
 	s.contactOf(i).rejectedSecret = secret
 }
 
-// hasRejectedSecret reports whether the issuer has rejected this member's current OAuth client secret. A missing secret is treated as
-// an empty one, which can also be rejected.
+// hasRejectedSecret reports whether the issuer has rejected the OAuth client secret that this member currently uses. If no secret is
+// configured, it reports whether the issuer has rejected the empty secret.
 func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	s.mu.Lock()
 	rejected := s.contactOf(i).rejectedSecret

@@ -72,8 +72,8 @@ func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
 	const maxStated = 64
 	issuer, stated := i.Name, cmp.Or(unverifiedEmail, c.first("preferred_username"))
 	if i.Browser && c.first("email") == "" && len(stated) <= maxStated {
-		// Mark the stated user name or email address as unverified. People can choose it freely, so it must never be used to look up a
-		// caller.
+		// Label the user name or email address from the JWT as "unverified". Users can choose this text freely, so it must never be
+		// used to look up a caller.
 		return trust.Name(issuer, subject, "", "unverified", stated)
 	}
 	for _, instance := range [...][2]string{{"pod", "kubernetes.io.pod.name"}, {"run", "run_id"}, {"job", "job_id"}} {
@@ -182,7 +182,8 @@ var ownerClaims = map[string][]string{
 // wildcards; see ownerClaims.
 func checkConditions(conditions []string, issuer *trust.Issuer) error {
 	owners, selects := ownerClaims[issuer.URL], false
-	// For browser logins, the login rule must name a person or group. Their JWTs contain no project or repository that it could name.
+	// For browser logins, require a condition that names a person or group. The JWT of a browser login has no claim for a project or
+	// repository.
 	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") {
 		owners = []string{"sub", "email", "groups_direct"}
 	}

@@ -90,8 +90,8 @@ func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.contactOf(i)
-	// Reuse a download of the signing keys only if it has not started yet. A running download could miss the key of a JWT that was just
-	// issued.
+	// If a download of the signing keys is waiting to start, share it. A download that is already running is not shared, because it
+	// could miss a key that the issuer has just added.
 	if c.next != nil {
 		return c.next
 	}

@@ -81,8 +81,8 @@ func (s *Service) discover(ctx context.Context, i *trust.Issuer) error {
 	case found.IssuerURL != i.URL:
 		return fmt.Errorf("it calls itself %.200q, and the URL must be exactly that", found.IssuerURL)
 	}
-	// Accept http URLs of localhost only from an issuer that is itself local. Otherwise a remote issuer could make this member send
-	// requests to a service on the member's own machine.
+	// An issuer with an http:// URL runs on this machine. Only such an issuer may name http://localhost endpoints, so that a remote
+	// issuer cannot direct our requests to a local service.
 	local := strings.HasPrefix(i.URL, "http://")
 	if i.KeysURL == "" {
 		i.KeysURL, err = found.JWKSURL, checkURL(found.JWKSURL, local)

@@ -30,8 +30,8 @@ type grpcStatus struct {
 	messages []string
 }
 
-// etcd declares that an error is sent with one of etcd's gRPC statuses. The alternatives are other statuses that etcd uses for the same
-// error. Concord's client recognizes all of them.
+// The function etcd maps a Concord error to etcd's gRPC statuses. The server sends the status in the first argument. The client also
+// recognizes the alternatives, which etcd uses for the same error.
 func etcd(sent error, alternatives ...error) grpcStatus {
 	s := grpcStatus{status: sent}
 	for _, err := range append(alternatives, sent) {

@@ -157,7 +157,8 @@ func toOmission(name string) kv.Omission {
 	if name == "" {
 		return 0
 	}
-	// A newer server may send an unknown reason. Do not return 0 for it, or the missing value would look like an empty value.
+	// A newer server may send a name that is unknown here. Return ValueInGap for it, because 0 would make the omitted value look like
+	// an empty value.
 	return cmp.Or(named(name, kv.ValueExcluded, kv.ValuePurged, kv.ValueTooLarge), kv.ValueInGap)
 }
 

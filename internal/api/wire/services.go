@@ -150,7 +150,7 @@ var serviceTags = map[string]reflect.StructTag{
 	"service.Instance.Retained": `doc:"The instance has failed, but remains in the list because of a mass failure."`,
 	"service.Instance.Disabled": `doc:"The instance is disabled for maintenance. Its state is down. A registration cannot set this field."`,
 
-	// The type service.Check has a custom JSON encoding, with durations as text. These tags describe that encoding.
+	// The following struct tags describe service.Check as its MarshalJSON method encodes it, with durations as strings.
 	"service.Check._":           `schema:"additionalProperties: false"`,
 	"service.Check.URL":         `json:"url" doc:"tcp://HOST:PORT, http(s)://HOST:PORT/PATH or grpc(s)://HOST:PORT/SERVICE. The short forms tcp, grpc and /PATH use the address of the instance."`,
 	"service.Check.Interval":    `json:"interval,omitempty" schema:"type: string, default: 5s"`,

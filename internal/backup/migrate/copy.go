@@ -124,8 +124,8 @@ type mergePass struct {
 	// extraKeys enables the handling of keys that exist in the target store but not in the source. They are deleted or only counted;
 	// see handleExtra.
 	extraKeys bool
-	// sourceKeys makes the pass copy all keys of the source. Without it, the pass only frees space, by copying unleased keys whose
-	// value has become shorter.
+	// sourceKeys makes merge copy all keys of the source store. If it is false, merge copies a key only to free space in the target:
+	// the key must have a shorter value than before, and no lease.
 	sourceKeys bool
 }
 

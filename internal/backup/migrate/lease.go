@@ -116,7 +116,8 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	}
 	if !known {
 		source, running := l.from.(*storeSource)
-		// A database file can contain keys whose lease is missing. They are copied without a lease.
+		// If the source is a database file rather than a running server, a key's lease can be missing from it. Copy such a key without
+		// a lease.
 		if !running {
 			return 0, nil
 		}
@@ -160,8 +161,8 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// wasGranted reports whether this migration had to create the lease in the target store. The caller must then write all of the lease's
-// keys, because earlier copies of them may have just expired.
+// wasGranted reports whether this migration had to create the lease in the target store. If so, the caller must copy all of the lease's
+// keys: the lease may have just expired in the target, which deletes the keys that were already copied.
 func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

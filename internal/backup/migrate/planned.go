@@ -22,8 +22,8 @@ func (p *Plan) deletes(k *kv.KeyValue) bool {
 	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !exempt
 }
 
-// leavesKeys predicts whether the target store will contain any key in the given range, once the pending writes (c.step) are done. The
-// range must be a single key or a prefix.
+// leavesKeys reports whether any key will be left in the given range of the target store after the Copier's pending writes. The range
+// must be a single key or a prefix.
 func (c *Copier) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
 	if kv.OverlapsPrefix(key, end, string(c.plan.Prefix)) {
 		first, last := key, end

@@ -77,7 +77,8 @@ func (t *term) list(ctx context.Context) error {
 
 // checkDue reports whether the leader should check the stored backups before it uploads more log entries.
 func (t *term) checkDue() bool {
-	// Check less often if there are many files to list. This keeps the cost at about two storage requests per upload.
+	// A check lists all backup files, which takes one storage request per page. Allow one upload interval per page, so that checks
+	// cause about as many requests as uploads.
 	period := t.UploadInterval * time.Duration(1+len(t.checks.sizes)/objectsPerPage)
 	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
 		period *= idleChecks
@@ -99,10 +100,11 @@ func (t *term) check(ctx context.Context) error {
 	t.checks.last = began
 	s := branches.Get(t.branch)
 	latest := branches.Latest()
-	// A higher branch number means that a clone of this cluster has stored backups here; see [series.Branches].
+	// Check whether a copy of this cluster has stored backups in the same place. Its backups would form a separate series (a branch)
+	// with a higher number; see [series.Branches].
 	hasCopy := latest.Branch > t.branch
-	// Start a new backup branch only after the clone has stopped. If both clusters ran, each would keep starting branches to get ahead
-	// of the other.
+	// Check whether the copy of this cluster has stopped storing backups here. Only then does this cluster start a new series of
+	// backups (a branch). Two running clusters would take turns starting new branches forever.
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
 	if t.diverges(s, now.Index) || copyStopped {
 		t.startBranch(branches)
@@ -121,9 +123,10 @@ func (t *term) check(ctx context.Context) error {
 	return nil
 }
 
-// diverges reports whether the backups in s come from a different Raft log than this member's.
+// diverges reports whether the backups in s come from a different Raft log than this member's. A backup that goes beyond the commit
+// index counts as diverged.
 //
-// The caller must list the backups before it reads the commit index. A backup beyond that index counts as diverged.
+// The caller must read the commit index after listing the backups. Otherwise, a backup stored in between would seem to diverge.
 func (t *term) diverges(s *series.Series, committed uint64) bool {
 	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
 	return slices.ContainsFunc(recent, func(o series.Object) bool {

@@ -65,7 +65,8 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 		t.verified = o
 		t.logBytes -= logBytes
 		t.checks.sizes[o.Name()] = o.Size
-		// After a full backup, check the backup destination and delete expired backups right away. Zero times make both tasks due.
+		// Reset the times of the periodic tasks that check the backup destination and delete expired backups, so that both run right
+		// after this full backup.
 		t.checks.last = time.Time{}
 		t.inspection.next = time.Time{}
 		t.Logger.Info("stored and verified a full backup", "destination", t.Store.String(), "object", o.Name(), "bytes", o.Size)

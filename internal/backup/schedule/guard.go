@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// guardedStore wraps the backup storage to prevent changes with outdated settings or in the wrong directory.
+// guardedStore wraps the backup storage. It refuses to write, delete or list files if the backup settings have changed, or if the
+// backup directory seems to be the wrong one.
 type guardedStore struct {
 	destination.Store
 	host   Host

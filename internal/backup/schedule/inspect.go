@@ -17,8 +17,7 @@ import (
 type inspectionState struct {
 	running bool
 	next    time.Time
-	// inherited is the full backup that an earlier leader has stored. It is reset to zero after this leader has verified the backup's
-	// checksum.
+	// inherited is a full backup from an earlier leader whose checksum this leader has yet to verify. It is zero if there is none.
 	inherited series.Object
 }
 
@@ -54,8 +53,8 @@ func (t *term) startInspection(ctx context.Context) {
 			err = t.compareChecksum(ctx, base)
 			t.revokeChecksum(ctx, err)
 		}
-		// Delete expired backups only if the previous leader's full backup is intact. If it is damaged or unreadable, a restore may
-		// still need the older ones.
+		// Delete expired backups only if the checksum comparison of the previous leader's full backup has not failed. If that backup is
+		// damaged or unreadable, a restore may still need the older ones.
 		compared := err == nil
 		retention, known := t.retention(ctx)
 		if compared && retention != nil {
@@ -96,8 +95,8 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 	return err
 }
 
-// deleteExpired deletes expired backups, but only in the given branch (see [series.Branches]). The backups in other branches may belong
-// to another copy of this cluster that still needs them.
+// deleteExpired deletes the expired backups of one branch, that is, of one version of the Raft log (see [series.Branches]). It leaves
+// other branches alone, because another copy of this cluster may still need them.
 func (t *term) deleteExpired(ctx context.Context, branch int, retention series.Retention) error {
 	branches, err := series.List(ctx, t.Store, t.cluster)
 	if err != nil {

@@ -28,8 +28,8 @@ func (l *markList) record(ctx context.Context, member Member) (m series.Mark, er
 	return l.add(m), nil
 }
 
-// maxClockStep is the largest backward jump of the system clock that the timestamps of backups compensate for. Up to this size, the
-// timestamps are adjusted so that they keep increasing. After a larger jump, they follow the clock.
+// maxClockStep limits the correction of backup timestamps. If the system clock steps back by less than this, new timestamps are raised
+// so that they keep increasing. After a larger step, they follow the clock.
 const maxClockStep = time.Minute
 
 // add appends m to the list, unless a concurrent call has already added an element with a higher log index. It returns the last element of
@@ -46,7 +46,7 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 		if m.Index < last.Index {
 			return last
 		}
-		// Keep the timestamps at least 2 ms apart, so that timeOf can fit the timestamp of a full backup between two of them.
+		// Keep consecutive marks at least 2 ms apart, so that the timestamp of a full backup fits between them; see [markList.timeOf].
 		earliest := last.Time.Add(2 * time.Millisecond)
 		if m.Time.Before(earliest) && earliest.Sub(m.Time) < maxClockStep {
 			m.Time = earliest
@@ -77,8 +77,8 @@ func (l *markList) thin() {
 	l.marks = slices.Delete(kept, 0, max(0, len(kept)-limit))
 }
 
-// extend records that the cluster has been idle since the last restore point. It appends a copy of that point with the given time. It
-// does nothing and returns false if the list is empty, or if the applied index has changed.
+// extend records that the cluster is still idle, by appending a copy of the last mark with the current time. It does nothing and
+// returns false if the list is empty, or if the applied index has changed since that mark.
 func (l *markList) extend(applied uint64, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -91,16 +91,16 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the restore points for the log backup that comes after the backup file o. The result ends with the given point.
+// following returns the marks that belong in the next log backup after the backup file o. The result ends with the mark "last".
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
-		// Drop the restore points that the previous file already covers. Keep those with the same index but a later time, or a restore
-		// would mistake an idle period for missing data.
+		// Drop the marks that the backup file o already covers. A mark at o's last index with a later time must stay: it tells a
+		// restore that the cluster was idle, and that no data is missing.
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
 	})
 }
 
-// between returns the restore points after the given log index, up to and including the given point.
+// between returns the marks whose log index is greater than "after", up to and including the mark "last".
 func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -119,11 +119,11 @@ func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 
 // timeOf chooses a timestamp for the snapshot at the given log index. All writes in the snapshot are older than the timestamp.
 //
-// Pass the time of the snapshot request, and a restore point that was recorded after the snapshot.
+// The argument "began" is when the snapshot was requested, and "last" is a mark that was recorded after the snapshot.
 func (l *markList) timeOf(index uint64, began time.Time, last series.Mark) time.Time {
 	marks := l.between(index, last)
 	if first := marks[0]; first.Index > index && !first.Time.Before(began.Round(0)) {
-		// Date the snapshot just before the next restore point, so that timestamps stay in log order.
+		// Use a time just before the first mark that follows the snapshot in the log, so that timestamps increase with the log index.
 		return first.Time.Add(-time.Millisecond)
 	}
 	return last.Time

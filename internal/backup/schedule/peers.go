@@ -44,8 +44,8 @@ type peer struct {
 func (p *peers) follow(ctx context.Context, interval time.Duration) {
 	for ok := true; ok; ok = sleep(ctx, interval) {
 		p.refresh(ctx)
-		// The members of a cluster often start together. If some have not reported their backup settings yet, ask again soon after the
-		// start.
+		// If this member has just started, ask again soon for any missing backup settings. Members often start together, so the others
+		// may not have been ready.
 		justStarted := time.Since(p.started) < interval
 		if justStarted && len(p.unknown()) > 0 && sleep(ctx, p.patience) {
 			p.refresh(ctx)

@@ -19,8 +19,8 @@ const prepareTimeout = 20 * time.Second
 func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
 	next := old
 	confirmed := c.Confirm || c.Destination != nil
-	// Detect a removed backup schedule whose settings are lost. Before feature level 4, a removal also erased the interval, encryption
-	// and retention.
+	// Check whether the backup schedule was removed while the cluster was below feature level 4. Such a removal left no trace of the
+	// interval, encryption and retention settings.
 	removedWithoutTrace := old.Destination == "" && old.Version > 0 && old.Interval == 0
 	switch {
 	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):
@@ -85,7 +85,7 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	return next, next.Check()
 }
 
-// statesProtection reports whether the change specifies all settings for backup encryption and retention.
+// statesProtection reports whether c explicitly states all settings that protect backups: their encryption and their retention.
 func statesProtection(c *kv.BackupScheduleChange) bool {
 	statesCalendar := c.KeepDaily != nil && c.KeepWeekly != nil && c.KeepMonthly != nil
 	statesAllPeriods := c.KeepAll != nil && statesCalendar

@@ -41,7 +41,7 @@ type probe struct {
 	// marker is the name of a file that must exist in the backup destination, or "" for none. The file shows that the members share the
 	// same storage; see markerText.
 	marker string
-	// onlyMarkers skips the test write to the backup destination. The probe then checks only that it is the right destination; see
+	// onlyMarkers makes the probe skip its test write, and check only the marker files that identify the backup destination; see
 	// markerText.
 	onlyMarkers bool
 	// mayDelete is false if the backup schedule never deletes backups. The test of the backup destination then accepts credentials that
@@ -60,7 +60,8 @@ func (r *Runner) probe(cfg *Config, marker, purpose string) probe {
 	}
 }
 
-// run tests the backup destination. It returns the sorted names of the files that identify the destination; see markerText.
+// run tests the backup destination. It returns the sorted names of the marker files found there, by which members recognize the
+// destination.
 func (p probe) run(ctx context.Context) ([]string, error) {
 	type result struct {
 		markers []string

@@ -65,15 +65,15 @@ func (r *Runner) Run(ctx context.Context) {
 			case <-changed:
 			}
 		}
-		// Stop the backup tasks, and tell them why. Check ctx for a shutdown first, because its cancellation may not have reached the
-		// tasks yet.
+		// Stop the backup tasks. The cause is errReplaced (the schedule has changed) unless ctx has ended. In that case, pass on the
+		// cause of ctx, which may not have reached the tasks yet.
 		cancel(cmp.Or(context.Cause(ctx), errReplaced))
 		group.Wait()
 	}
 }
 
-// serverMarker is a prefix of a backup schedule's Marker field. It means that the S3 bucket is not at AWS. The dot sets it apart from
-// normal values of the field.
+// serverMarker is put at the start of a backup schedule's Marker field if the S3 bucket is not at AWS. It cannot be confused with a
+// normal marker, which contains no dot.
 const serverMarker = "other.server"
 
 // takeServerMarker removes the prefix serverMarker from s.Marker, and reports whether the prefix was present. The prefix means that the
@@ -83,8 +83,8 @@ func takeServerMarker(s *kv.StoredBackupSchedule) (found bool) {
 	return found
 }
 
-// takeEncryptedMarker reports whether the cluster was restored from an encrypted backup, but has no keys to encrypt new ones. A suffix
-// of s.Marker records this, and the call removes that suffix.
+// takeEncryptedMarker removes the suffix [machine.EncryptedMarker] from s.Marker, and reports whether it was present. The suffix means
+// that the cluster was restored from an encrypted backup, but lacks the public keys to encrypt new backups.
 func takeEncryptedMarker(s *kv.StoredBackupSchedule) (found bool) {
 	s.Marker, found = strings.CutSuffix(s.Marker, machine.EncryptedMarker)
 	return found
@@ -139,7 +139,7 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	group.Wait()
 }
 
-// config converts a backup schedule to a Config. The intervals in the result are valid even after an error.
+// config converts a backup schedule to a Config. It sets cfg.Interval and cfg.UploadInterval even if it returns an error.
 func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err error) {
 	cfg = Config{
 		Interval: s.Interval, Retention: retentionOf(s), Logger: r.Logger,
@@ -154,7 +154,8 @@ func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err
 	if err != nil {
 		return cfg, fmt.Errorf("invalid destination: %w", err)
 	}
-	// Without an S3 endpoint, this member would upload to AWS, where a stranger may own a bucket with the same name.
+	// Fail if the bucket is on another S3 server, but this member's settings point to AWS. At AWS, a stranger may own a bucket with the
+	// same name, and would receive the backups.
 	if _, atAWS := destination.AtAWS(cfg.Store); atAWS && otherServer {
 		return cfg, errors.New("the bucket is not at AWS, but this member has no S3 endpoint: copy the S3 settings of the other members")
 	}

@@ -82,8 +82,8 @@ func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
 // idleInterval is the time between two uploads to the backup destination while the cluster has no new log entries: 5 minutes.
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
 
-// maxSilence returns how long a clone of this cluster must upload no backups before it counts as stopped. The default is 10 minutes;
-// see [series.MaxSilence].
+// maxSilence returns the time without uploads after which another copy of this cluster, sharing the backup destination, is assumed to
+// have stopped. The default is 10 minutes; see [series.MaxSilence].
 func (c *Config) maxSilence() time.Duration {
 	return c.UploadInterval * (series.MaxSilence / defaultUploadInterval)
 }
@@ -107,7 +107,7 @@ const (
 	stopTimeout = lastUploadTimeout + 3*time.Second
 )
 
-// scheduler creates the backups for one version of the backup schedule, in all Raft terms in which the member is the leader.
+// scheduler creates backups whenever the member is the leader. It is used only until the backup schedule changes.
 type scheduler struct {
 	Config
 	// borrows is true if this member has no public keys of its own for encrypting backups. It then copies the keys of other members at
@@ -165,10 +165,12 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// An unchanged applied index normally means that the cluster is idle, so the linearizable read can be skipped. Do not skip it
-		// if this member has no leader or was suspended, because it may have missed writes.
+		// The member counts as connected if it knows a leader and was up to date within the last three ticks. Only then does an
+		// unchanged applied index mean that the cluster is idle.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
+			// If no entry was applied since the last restore point, extend that point to the current time. This saves a linearizable
+			// read.
 			extended := s.marks.extend(applied, now)
 			if extended {
 				current = now

@@ -19,8 +19,8 @@ const (
 	// To keep restores fast, a new full backup starts once the log backups have outgrown the last full backup. They must also exceed
 	// minLogBytes.
 	minLogBytes = 64 << 20
-	// maxResults is the capacity of the channel term.results. A full backup sends two results. The task that verifies and deletes old
-	// backups sends one.
+	// maxResults is the capacity of the channel term.results. It has room for the results of all background tasks: two from a full
+	// backup, and one from the task that verifies and deletes old backups.
 	maxResults = 3
 )
 
@@ -52,8 +52,8 @@ type term struct {
 // complete reports whether the stored backups can restore the cluster up to the last uploaded log entry.
 func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.needed }
 
-// publish shows the times of the last verified backup and the last log upload in the member's status. It shows only times to which the
-// cluster can be restored.
+// publish updates the times of the last verified backup and the last log upload in the member's status. The times advance only while
+// the stored backups are sufficient for a restore.
 func (t *term) publish() {
 	s := &t.report.stats
 	switch {
@@ -104,15 +104,15 @@ func (t *term) step(ctx context.Context) {
 	fullWasDue := t.listed && t.fullDue()
 	// Upload log entries early if the Raft log may soon discard them.
 	_, snapshot := t.member.Indexes()
-	// Log entries from before the latest snapshot are at risk, because the next snapshot discards them. A full backup triggers such a
-	// snapshot.
+	// Check whether compaction may discard log entries before they are uploaded. This can happen if a snapshot already covers them, or
+	// if a full backup is about to trigger a snapshot.
 	entriesAtRisk := snapshot > t.uploaded.Last || fullWasDue
 	urgent := entriesAtRisk && t.linked && !t.report.fails(uploading)
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// Postpone a full backup that has only just become due, so that the next step can upload the pending log entries first. If the
-	// stored backups are incomplete, start it at once.
+	// Start a full backup only if it was already due before the log upload above, so that pending log entries are uploaded first. Do
+	// not wait if the stored backups are insufficient for a restore.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)

@@ -73,8 +73,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 // the same time.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since returns the given Series of backups and all later ones. Those that a clone of the cluster wrote while the original was running
-// are returned separately.
+// Since returns the given Series of backups and all later ones, in two lists. A Series that a clone of the cluster wrote while the
+// original was running is in copies. The others are in sequence.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {

@@ -100,8 +100,8 @@ type logReader struct {
 	buffer bytes.Buffer
 }
 
-// newLogReader returns a reader for o, a part of the Raft log in the backup storage. It reads the file header from "in", and checks
-// that the header agrees with o's file name.
+// newLogReader returns a reader for a Raft log backup. It reads the file header, and checks it against the indexes, times and cluster
+// ID that o has from the file name.
 func newLogReader(in io.Reader, o Object) (*logReader, error) {
 	r := &logReader{in: bufio.NewReader(in), next: o.First}
 	b, err := r.fill(logPrelude)

@@ -160,8 +160,8 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but skips the log backups from before the newest verified full backup of the given branch. Pass
-// math.MaxInt for the latest branch; see [Branches].
+// ListRecent is like [List], but omits the log backups that precede the newest verified full backup. The parameter branch selects a
+// version of the Raft log (see [Branches]); math.MaxInt means the latest.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {

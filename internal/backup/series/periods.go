@@ -25,8 +25,8 @@ func (s *Series) chain() chain {
 	return c
 }
 
-// next returns the upload of log entries that continues the log, without a gap, after the given backup object. If there are several such
-// uploads, it returns the one with the highest last index.
+// next returns the Raft log backup that continues the given backup without a gap. If there are several, it returns the one with the
+// highest last index.
 func (c chain) next(from Object) (Object, bool) {
 	i := sort.Search(len(c.logs), func(i int) bool { return c.minFirst[i] > from.Last+1 }) - 1
 	if i < 0 || compare(c.logs[i], from) <= 0 {

@@ -28,8 +28,8 @@ type Reader struct {
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
-	// UnknownUntil is normally zero. If it is set, the backups have no exact times for the changes between Rebuilt.Time and
-	// UnknownUntil. The rebuilt state lacks these changes, although some may precede the requested time.
+	// UnknownUntil is set if the rebuilt state may lack writes from before the requested time. The backups show only that these writes
+	// happened sometime between Rebuilt.Time and UnknownUntil. It is normally zero.
 	UnknownUntil time.Time
 	// Ambiguous is true if the clock of a member was wrong, with the result that more than one state matches the requested time.
 	Ambiguous bool
@@ -104,8 +104,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// Skip a full backup that may contain changes from after the requested time. A backup that precedes the target in the log is
-		// safe, whatever its timestamp.
+		// The full backup base is too late if its timestamp is after the requested time. Its timestamp does not matter if base ends
+		// before the log index target.First, because all its entries are then needed.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -153,8 +153,8 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// The decryption key may be missing. Drop the backups that need the same key as the newest full backup, and try again with the
-		// rest.
+		// The rebuild may have failed because a decryption key is missing. Try again without the backups that are encrypted with the
+		// same keys as the newest full backup.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -172,11 +172,12 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the log position at which a restore to the given time must stop. Even with an error, it returns a position that the
-// caller can try.
+// findStop returns the log position at which a restore to the given time must stop. If it fails, it returns its best estimate of the
+// position along with the error.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
-	// Only log backups list exact positions with state hashes. For a full backup, the hash stays 0.
+	// A log backup lists several restore points, so pick the last one up to the requested time. A full backup lists none, so stop keeps
+	// a state hash of 0.
 	if !target.Full {
 		var marks []Mark
 		marks, err = r.marks(ctx, target.Object)
@@ -190,8 +191,8 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	// This backup file ends before the requested time. Check that the next log entry is backed up too. If it is missing, it may be a
-	// change that the restore should include.
+	// Check that the log entry after target.Last was backed up too. The backup file ends before the requested time, so without that
+	// entry the restore could silently miss a write.
 	logs := r.Series.chain().follow(target.Object, target.Last+1)
 	if len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
@@ -210,8 +211,8 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 	return marks, err
 }
 
-// maxMarkAge is how much older than the requested time a restored state may be and still count as exact. Members record a restore point
-// every second, so a small value is enough.
+// maxMarkAge is the maximum time between a [Mark] (a restore point) and the time that the user wants to restore. With an older Mark,
+// the restore may be inexact. Members normally record a Mark every second.
 const maxMarkAge = 2 * time.Second
 
 // unknownUntil checks whether the requested time lies in a period whose changes have no exact timestamps. It returns the end of that
@@ -319,8 +320,8 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	// The restore has all entries that it needs. Do not read further, because [LimitError] promises that later damage in the file does
-	// no harm.
+	// If the caller needs the entries only up to a given index, do not verify the rest of the file. A restore must succeed even if the
+	// file is damaged after that index; see [LimitError].
 	if last < noLimit {
 		return nil
 	}

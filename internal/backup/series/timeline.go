@@ -25,8 +25,8 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 		spans := !o.From.After(at) && o.To.After(at)
 		clockWasSetBack := o.From.After(o.To)
 		var marks []Mark
-		// A backup file's name contains its time range. Download its exact restore points only if the requested time may be in that
-		// range.
+		// Download the timestamps inside the backup file only if the file may span the requested time. For other files, the time range
+		// in the file name is enough.
 		if spans || clockWasSetBack {
 			marks, _ = r.marks(ctx, o) // findStop reports the error if the state needs this upload
 		}
@@ -52,8 +52,8 @@ const maxClockSkew = time.Minute
 // withoutClocksAhead removes the restore points whose timestamps come from a clock that was ahead. It detects them by a forward jump in
 // time, followed by a backward jump of at most the same size. For example, from 10:00, 15:00, 15:01, 10:02 it removes 15:00 and 15:01.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// This slice holds the indexes of the kept points, except for those where the clock was behind. For 10:00, 5:00, 10:02, it omits
-	// 5:00, so that 10:02 does not look like a jump forward.
+	// rising contains the indexes of the elements of kept whose times form a rising sequence. For 10:00, 5:00, 10:02, it omits 5:00, so
+	// that 10:02 does not look like a jump forward.
 	var rising []int
 	for _, m := range moments {
 		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
@@ -93,19 +93,19 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier detects a clock that was set back. It reports whether a restore point comes before the target in the log, yet is dated
-// after the requested time.
+// passedEarlier reports whether the clock had already passed the requested time at a log position before the target. If so, the clock
+// was set back in between.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
-	// Ignore timestamps that are later than the end of the backups. If a clock was once a year ahead, every restore during that year
-	// would otherwise print a warning.
+	// Ignore timestamps that are later than the end of the backups. Otherwise, a clock that was once a year ahead would make every
+	// restore time in that year look ambiguous.
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
 		return m.index < target.index && m.time.Sub(at) > maxClockSkew && !m.time.After(end)
 	})
 }
 
-// lastPass returns the moment (a restorable state) that was current when the clock last passed the given time. A clock that is set back
-// can pass the same time twice.
+// lastPass finds the last time that the clock passed the time "at", and returns the backed-up state that was current then. A clock that
+// is set back can pass the same time twice.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
@@ -118,7 +118,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 				continue
 			}
 		}
-		// Skip a restore point from a clock that was behind and then jumped forward. Its real time may be after the requested time.
+		// Skip the state m if the clock jumps back before it and forward after it. Its timestamp is then too early, so it may really be
+		// newer than the requested time.
 		jumps := until.Sub(m.time) > MaxSilence
 		wasBehind := ok && target.time.Sub(m.time) > maxClockSkew
 		if !jumps || !wasBehind {

@@ -46,8 +46,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 			}
 			b.Close()
 		}
-		// A damaged encryption header causes the same errors as a missing decryption key. So skip an older backup only if its file
-		// names also show that it uses other keys.
+		// These errors suggest that the decryption key is missing, but a damaged encryption header causes them too. Before skipping an
+		// older backup, the code below therefore checks the key identifiers in its file names.
 		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
 		switch {
 		case lacksKey && !isLast && slices.ContainsFunc(append(logs, base), hasOtherKeys):

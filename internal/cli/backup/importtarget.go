@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// whileTargetRemains runs an import, and aborts it if the target cluster is restored or recreated. That would lose the keys copied so
-// far. The caller needs read permission for the given key.
+// whileTargetRemains calls work, which imports keys into the target cluster. It aborts work if that cluster is restored or recreated,
+// because the keys imported so far are then lost. It detects this by watching key, which the caller must be allowed to read.
 func whileTargetRemains(ctx context.Context, target kv.Watcher, key []byte, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

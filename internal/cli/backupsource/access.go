@@ -18,8 +18,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Machine describes the machine on which 'concord init --start' restores a backup. That command adds a root token for
-// the machine after the restore.
+// Machine describes the host on which 'concord init --start' restores a backup. After the restore, that command creates an access token
+// with the role root for this host.
 type Machine struct {
 	// Keys contains the fingerprints of the cluster secrets and CA keys that were found in KeysDir. It is nil if
 	// the machine has created new keys.
@@ -27,8 +27,8 @@ type Machine struct {
 	KeysDir string
 	// Token is the root token found in KeysDir, or "". If the backup contains this token, KeysDir belongs to the backed-up cluster.
 	Token string
-	// Pod is true for a restore in a Kubernetes pod. A pod has no root token of its own. It takes the root token from its Kubernetes
-	// Secret, and registers that token in the cluster.
+	// Pod is true for a restore in a Kubernetes pod. A pod does not generate a root token. It registers the token from its Kubernetes
+	// Secret in the cluster instead.
 	Pod bool
 }
 
@@ -44,8 +44,8 @@ type accessReport struct {
 // loadWithoutEndedAccess loads the backup s and verifies its state hash. It then removes the credentials and permissions that have
 // expired or were revoked since the backup.
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*backup.State, error) {
-	// The other backups show which credentials were revoked later. Read them before loading the backup s, so that only one backup is in
-	// memory at a time.
+	// Read the newest backups to learn which credentials have been revoked. Do this before loading the backup that is being restored,
+	// so that only one backup is in memory at a time.
 	var others []laterState
 	for _, r := range slices.Concat(s.earlier, s.copies, s.later) {
 		others = append(others, readNewest(r, report))
@@ -76,8 +76,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// Warn if the cluster was once restarted from old data, which may have brought back revoked credentials. The restore cannot remove
-	// them, because they look like credentials that were created later.
+	// Print a warning for each time that the cluster was restarted from an old copy of its data. Such a restart can make revoked
+	// credentials valid again. They cannot be removed automatically, because they look newly created.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -103,14 +103,15 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// With --newest-access, the restored state already has the newest credentials. Do not compare them with this backup:
-		// credentials created after the backup would look revoked.
+		// With --newest-access, do not search the backup l for revoked credentials. The restore uses the credentials of the newest
+		// backup, and any that are too new to be in l would look revoked.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
 		ending.Later = append(ending.Later, l.access)
 	}
-	// If this host does not have the old cluster's keys, revoke the root tokens of the old cluster's hosts.
+	// Revoke the root tokens of the backed-up cluster's machines, unless this machine has one of that cluster's tokens or is a
+	// Kubernetes pod.
 	ending.Machines = o.Machine != nil && !o.Machine.Pod && !state.HasToken(o.Machine.Token)
 	ended, err := state.EndAccess(ending)
 	if err != nil { // a quota or an alarm must not prevent a restore
@@ -135,7 +136,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	return report.addRootToken(state, ended.Root)
 }
 
-// lackingAccess returns one line for each credential or permission that exists in a later state, but not in the state being restored.
+// lackingAccess returns one line of text for each credential or permission that exists in a newer backup, but not in the backup being
+// restored.
 func lackingAccess(state *backup.State, later []laterState, now time.Time) (lines []string) {
 	for _, l := range later {
 		lines = append(lines, state.Lacks(l.access, now)...)
@@ -155,7 +157,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 			newest = l.access
 			continue
 		}
-		// Keep the credentials that the later cluster never had because it was restored from older data. Nobody has revoked them.
+		// Take the credentials of the newer cluster l, but also keep those that l never had. They were not revoked: l was just restored
+		// from a backup that predates them.
 		var kept []string
 		newest, kept = l.access.WithUnseen(newest, own, *l.first)
 		report.list(fmt.Sprintf("This access is in no backup of the later cluster %v, and remains. End it again if you ended it there:",
@@ -164,8 +167,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation selects the newer backups that show which credentials were revoked after the state being restored. Revocations after the
-// returned time may be missing.
+// continuation selects the backups that continue the history of the state being restored. They show which credentials were revoked
+// since. It also returns the time up to which all revocations are known.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -203,8 +206,8 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// The field "first" holds the credentials and permissions in the oldest backup of a successor cluster. It is nil without
-	// --newest-access, or if that backup is unreadable.
+	// first holds the credentials and permissions in the cluster's oldest full backup, or nil if that is unreadable. It is set only
+	// with --newest-access, and only for clusters newer than the one being restored.
 	first *backup.Access
 }
 
@@ -213,7 +216,8 @@ func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
 	}
-	// If this backup is unreadable, the restore may drop some credentials. That is acceptable, because it lists them for the user.
+	// Load the oldest full backup. An error is not fatal: at worst, some valid credentials are not restored, and the user gets a list
+	// of those.
 	b, err := r.Rebuild(context.Background(), r.Series.Fulls[0].To)
 	if err != nil {
 		return nil
@@ -295,8 +299,8 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// Always warn when saved keys are reused, because a key rotation may have replaced them. The backup does not show rotations that
-	// came after it, or that happened at an old feature level.
+	// Warn whenever the restore reuses an existing cluster secret and CA key, because they may have been rotated since. The backup
+	// cannot rule this out: it lacks later rotations, and those made at an old feature level.
 	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

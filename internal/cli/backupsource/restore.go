@@ -109,13 +109,13 @@ type Selected struct {
 	earlier, copies []series.Reader
 	// The field "later" gives access to the backups of the same cluster that are newer than the state being restored.
 	later []series.Reader
-	// The field "following" gives access to the backups of successor clusters, newest last. A successor started after the selected
-	// cluster had ended. For example, it was restored from that cluster's backup.
+	// The field "following" reads the backups of clusters that started after the selected cluster had ended, such as a cluster restored
+	// from its backup. The newest cluster comes last.
 	following []series.Reader
 }
 
-// Select finds the cluster state that flags such as --at select in a backup file, bucket or directory. The task is a verb for progress
-// and error messages, such as "restore".
+// Select opens a backup location (a file, bucket or directory), and finds the state that the user has requested with flags such as
+// --at. The argument task is the verb to use in progress and error messages, such as "restore".
 func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, location string) (*Selected, error) {
 	if !IsDestination(location) {
 		f, err := o.OpenBackup(std, task, location)
@@ -152,7 +152,8 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	return s, nil
 }
 
-// selectOthers finds the backups that may show later changes of credentials and permissions, and adds them to s.
+// selectOthers adds to s the backups other than the one being restored. They can show which credentials and permissions have changed
+// since that backup.
 func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 	readerOf := func(branch *series.Series) series.Reader {
 		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}

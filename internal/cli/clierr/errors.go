@@ -142,7 +142,8 @@ func (e *hintedError) Unwrap() error { return e.err }
 // errorText returns the message of err as one line.
 func errorText(err error) string {
 	text := err.Error()
-	// Let the message end with its advice: "PROBLEM; ADVICE: key not found" becomes "PROBLEM; ADVICE".
+	// trim removes the cause from the end of an error message that contains advice: "PROBLEM; ADVICE: key not found" becomes "PROBLEM;
+	// ADVICE".
 	trim := func(cause error) {
 		rest, ok := strings.CutSuffix(text, ": "+cause.Error())
 		if ok && errors.Is(err, cause) && strings.Contains(rest, "; ") {

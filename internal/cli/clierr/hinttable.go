@@ -13,7 +13,8 @@ import (
 
 // A hint is advice that is printed after a matching error.
 type hint struct {
-	// The hint applies to errors that wrap this error and have this code. A zero field matches any error.
+	// The hint applies to an error that matches the field "is" according to [errors.Is], and whose code equals the field "code". A
+	// field with the zero value is not checked.
 	is   error
 	code kv.Code
 	text string
@@ -100,7 +101,7 @@ var hints = []hint{
 			"Otherwise use a later time or revision, or a backup; 'concord cluster history' shows what the history contains.",
 	},
 	{is: kv.ErrUnsupported, code: kv.FailedPrecondition, always: true, text: "'concord cluster status' lists the versions."},
-	// The hint says "If", because an old member is only one possible cause of this gRPC error.
+	// This hint is worded cautiously, because a member that runs an old version is only one possible cause of the error.
 	{is: kv.ErrUnsupported, code: kv.Unsupported, text: "If an old member is the cause, 'concord cluster status' lists the versions."},
 	{is: ErrConflict, text: "'concord get KEY -o json' prints the current value and its mod_revision."},
 

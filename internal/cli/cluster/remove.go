@@ -175,8 +175,8 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	if list := names(func(t *kv.AccessToken) bool { return t.Origin == machine && t.Machine == "" }); list != "" {
 		r.note("Tokens that %s has created remain valid: %s", machine, list)
 	}
-	// If no root token was found for the removed host, it may be the cluster's first host. That host's token records no host name, so
-	// ask the user to check.
+	// If no root token names the removed machine, ask the user whether it was the cluster's first machine. The root token of the first
+	// machine records no machine name.
 	if !found && names((*kv.AccessToken).OfFirstMachine) != "" {
 		r.note("The token root does not record its machine. If %s was the first machine, run 'concord token revoke root'.", machine)
 	}
@@ -188,9 +188,9 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 // hasUnknownCreator reports whether the token grants access, but cannot be traced to the host that created it.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
-	// The creating host is unknown in two cases:
-	//   - The token records no creator, because it predates feature level 3.
-	//   - Its creator is just "root", which could be any host.
+	// It is unknown which host has created the token if either:
+	//   - the token records no creator, because it predates feature level 3, or
+	//   - it records only the creator "root", which could be on any host.
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)
 	return hasRights && unknown && t.MachineName() == "" && !t.OfFirstMachine()
 }

@@ -189,7 +189,7 @@ func (r *keyRotation) step(ctx context.Context) (result kv.KeyRotationResult, er
 type rotationSummary struct {
 	wire.KeyRotationResult
 	Skipped []string `json:"skipped,omitempty"`
-	// Created maps the name of each removed machine to the valid tokens that it has created.
+	// Created lists the tokens that were created by former members and are still valid, by member name.
 	Created map[string][]string `json:"tokens_of_removed_machines,omitempty"`
 	Unknown []string            `json:"tokens_of_unknown_creators,omitempty"`
 	Root    []string            `json:"other_root_tokens,omitempty"`

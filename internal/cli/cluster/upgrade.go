@@ -90,7 +90,8 @@ func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 		return "does not respond"
 	case m.Fault != "":
 		return m.Fault
-	// Also check the connection and the term, because a leader that runs an older version does not set m.Fault.
+	// Check directly whether the member is in contact with the leader. An empty m.Fault does not prove this, because a leader that runs
+	// an older version never sets it.
 	case !m.Connected || m.Unacknowledged || m.Term != s.Term:
 		return "is not connected to the leader"
 	case m.LagEntries > maxLagEntries || m.LagMillis > maxLagAge.Milliseconds():

@@ -102,7 +102,7 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 		} else if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 			return err
 		}
-		// The callback's reads have silently skipped the keys whose past value is unknown. Report these keys now.
+		// Report the keys whose value at the requested revision is unknown. Reads through s have skipped them without an error.
 		unknown, gaps := s.Missing()
 		if len(unknown) > 1 {
 			PrintUnknown(env.Err, unknown)
@@ -125,7 +125,7 @@ type State struct {
 
 // Children is like [client.Client.Children].
 func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
-	// A past revision may be compacted. Unlike the plain client, State can still read it from the on-disk history.
+	// Read a past revision through s instead of s.client, because s falls back to the on-disk history if the revision is compacted.
 	if r.Revision != 0 {
 		return kv.Children(ctx, s, r)
 	}

@@ -29,8 +29,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
-	// A child process that sees no connection variable uses a saved profile. To prevent that, pass the endpoints even if they are the
-	// default.
+	// If only flags configure the connection, pass the endpoints to the child process even if they are the default. Without a variable
+	// such as CONCORD_ENDPOINTS, the child would use a saved connection profile instead.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
 	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)
@@ -79,8 +79,8 @@ func (env *Env) MembersVariable(ctx context.Context, c *client.Client) string {
 	return membersVariable + "=" + env.Endpoints + ";" + strings.Join(c.LearnedEndpoints(ctx), ",")
 }
 
-// inheritMembers lets the command also use the member addresses that its parent process has passed in membersVariable. It does so only if
-// the parent had the same endpoints.
+// inheritMembers adds the member addresses that a parent concord command has discovered to env.Endpoints. It does so only if the parent
+// was configured with the same endpoints; see membersVariable.
 func (env *Env) inheritMembers(cmd *cobra.Command) {
 	learned, same := strings.CutPrefix(os.Getenv(membersVariable), env.Endpoints+";")
 	if same && learned != "" && Has(cmd, AnyMember) {
@@ -88,8 +88,8 @@ func (env *Env) inheritMembers(cmd *cobra.Command) {
 	}
 }
 
-// callerVariables returns an environment variable that tells a child process about credential flags, which override the profile. It
-// returns nil if the user gave none.
+// callerVariables returns an environment variable that keeps a child process from using the credentials in the profile p when flags
+// such as --user override them. It returns nil if no such flag is set.
 func (env *Env) callerVariables(p *profile.Profile) []string {
 	if !env.changed(credentialFlags...) && !env.changed("tls-cert", "tls-key") {
 		return nil // the child inherits the variable of this process

@@ -42,8 +42,8 @@ type errorOutput struct {
 	tail []byte
 }
 
-// copy copies the program's error output from r to w, and keeps its last bytes. After a failed write it closes r, so that the program
-// notices the closed output as if it wrote to w itself.
+// copy copies a child process's error output from the pipe r to w, and keeps the last bytes in e.tail. If a write to w fails, copy
+// closes the pipe, so that the child's writes fail too.
 func (e *errorOutput) copy(w io.Writer, r *os.File) {
 	defer close(e.copied)
 	defer r.Close()

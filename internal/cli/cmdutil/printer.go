@@ -37,8 +37,8 @@ func (printer *Printer) PrintValue(result any, value string) error {
 	return err
 }
 
-// PrintNames prints the names that the callback returns, one per line. With JSON output and field = "users", it prints {"users": [...],
-// "revision": 7}.
+// PrintNames fetches a list of names with the given function, and prints one name per line. JSON output puts the list in the given
+// field, as in {"users": [...], "revision": 7}.
 func (env *Env) PrintNames(
 	ctx context.Context, field string, list func(context.Context, *client.Client) ([]string, kv.Header, error),
 ) error {

@@ -52,7 +52,7 @@ func LongRunningWithout(switches ...string) Property {
 // SingleValue returns a command property that allows only one value for each of the named flags; see [RejectRepeated].
 func SingleValue(flags ...string) Property { return Property{"single-value", strings.Join(flags, " ")} }
 
-// Renamed keeps the former name of one flag working.
+// Renamed returns a property for a command with a renamed flag. The command still accepts the flag's former name.
 func Renamed(former, current string) Property { return Property{"renamed", former + " " + current} }
 
 // Properties encodes the properties of a CLI command as a map. Assign the result to [cobra.Command.Annotations].

@@ -83,7 +83,8 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 		case isTooLarge(err):
 			reason = "it has too many keys"
 		}
-		// As a last resort, commit without guarding against concurrent writes to the keys that the schema check has read.
+		// As a last resort, commit the plan without its dependence on the keys that the schema check has read. Concurrent writes to
+		// those keys then go unnoticed.
 		if reason == "" || !p.DropDependence() {
 			return revision, err
 		}

@@ -44,8 +44,8 @@ func (o *applyOptions) prepareSchema(ctx context.Context, c *client.Client, p *a
 	if !p.SchemaLacksKey {
 		return nil
 	}
-	// 'concord undo' can restore a schema only if it is stored as a key, and this one is not yet. Setting it again creates that key;
-	// see package schemakey.
+	// Set the old schema again, so that the cluster also stores it as a key (see package schemakey). 'concord undo' needs that key to
+	// restore the schema.
 	if err := c.SetSchema(ctx, *o.oldSchema); err != nil {
 		return fmt.Errorf("record the old schema: %w", err)
 	}

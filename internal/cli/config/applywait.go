@@ -29,7 +29,8 @@ type rollout struct {
 	// readers lists the applications that read the configuration. It is fetched just before the change is written, and updated
 	// afterwards. An application that disappears stays in the list, because the change may have made it exit.
 	readers []seenReader
-	// unproven is true if the old configuration may be bad too, because an application named in --undo-if has not accepted it.
+	// unproven is true if an application named in --undo-if has not accepted the old configuration. An undo might then restore a
+	// configuration that does not work.
 	unproven bool
 }
 
@@ -83,8 +84,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	// Another client may be about to undo the previous configuration change. Give it a moment, because our write would make its undo
-	// fail.
+	// Pause briefly if the applications have not accepted the current configuration. The client that wrote it may be about to undo it,
+	// and our write would make that undo fail.
 	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
@@ -129,14 +130,14 @@ type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
-	// These sets contain the configuration keys that some application uses, and the keys that some application overrides with another
-	// value.
+	// The set "used" contains the configuration keys whose values at least one application runs with. The set "overridden" contains the
+	// keys that at least one application overrides.
 	used, overridden map[string]bool
 	// untested lists the changed keys whose new value no application has used, because other keys override them. The list is sorted.
 	untested []string
 }
 
-// addRunning records which of the given keys a running application uses, and which it overrides with other values.
+// addRunning records, for each configuration key in versions, whether a running application uses the key's value or overrides it.
 func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revision) {
 	overridden := report.Overridden(&reader.ConfigReader)
 	usesAny := false
@@ -150,7 +151,7 @@ func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revisio
 			usesAny = true
 		}
 	}
-	// Count the application as having accepted the configuration if it uses at least one of the checked keys.
+	// An application counts as having accepted the configuration only if it uses at least one of the values instead of overriding it.
 	if usesAny {
 		v.accepted++
 	}
@@ -166,7 +167,7 @@ func (v *verdicts) final() bool {
 // judgePlan determines which applications have accepted or rejected a configuration change.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
-	// If nothing has changed, check every application that reads this configuration.
+	// If the plan changes no key, check whether the applications have accepted the existing values.
 	if len(changed) == 0 {
 		return r.judge(unchanged, written) // a default that is always overridden must not fail each run of a pipeline
 	}
@@ -176,7 +177,8 @@ func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	return v
 }
 
-// overrideNotes returns a note for each application that overrides some of the plan's keys with a later --prefix.
+// overrideNotes returns a note for each application that overrides some of the keys in p. An application can read several prefixes, and
+// keys under a later prefix override those under an earlier one.
 func (r *rollout) overrideNotes(p *apply.Plan, written kv.Revision) (notes []string) {
 	changed, unchanged := p.Versions(written)
 	isForeign := func(key string) bool { return changed[key] == 0 && unchanged[key] == 0 }
@@ -206,8 +208,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// Trust the application's accepted revision only if it reports no rejection. If it has rejected a lower revision, the accepted
-		// one is left over from a previous cluster.
+		// The application has accepted the change. Rejected must be 0: if the application has rejected a revision below
+		// reader.Revision, then reader.Revision is left over from a previous cluster.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.addRunning(&reader, versions)
 			continue
@@ -235,8 +237,8 @@ func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	})
 }
 
-// await waits until the applications have accepted or rejected the new configuration in p. The last argument is the revision at which p
-// was committed, or 0 if p changed nothing.
+// await waits until the applications have accepted or rejected the new configuration in p. The argument "written" is the revision at
+// which p was committed, or 0 if p changed nothing.
 func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision) error {
 	if r == nil {
 		return nil

@@ -38,8 +38,8 @@ func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*la
 	return cache, nil
 }
 
-// checkSeparate returns an error if a command's output could overwrite or delete the cache file at path. The second argument is the
-// output file or directory.
+// checkSeparate returns an error if a command's output could overwrite or delete the cache file at path. The argument "written" is the
+// file or directory that the command writes.
 func checkSeparate(path, written string) error {
 	cache, _, err := atomicfile.Output{Path: path}.Target()
 	if err != nil {

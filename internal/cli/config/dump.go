@@ -129,8 +129,8 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 		for i := range res.KVs {
 			k := &res.KVs[i]
-			// A dump into a directory includes Consul's folder markers (keys that end in "/"), so that 'concord apply' can manage and
-			// delete them.
+			// A key is adoptable if 'concord apply' can manage it after a dump into a directory. This includes the empty keys ending in
+			// "/" with which Consul marks folders.
 			adoptable := dir != "" && keyclass.Of(k) == "" && len(k.Key) > len(r.Prefix)
 			if !adoptable && !keyclass.IsSetting(string(r.Prefix), k) {
 				omitted = append(omitted, output.Printable(k.Key))

@@ -141,8 +141,8 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		fmt.Fprintln(env.Err,
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
-	// In the --check command, {} is a placeholder for the directory with the files, so it needs --files. Print only a note, because the
-	// user may mean an empty JSON object.
+	// Warn if the --check command contains {} without --files, because {} is then not replaced by a directory. This is not an error:
+	// the user may mean an empty JSON object.
 	if o.files == "" && strings.Contains(o.checkCommand, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
 	}
@@ -196,9 +196,10 @@ type runner struct {
 
 	// entries is the configuration with which the child process runs.
 	entries []configfile.Entry
-	// This is the configuration to return to if the child process fails, or nil.
+	// previous is the configuration to fall back to if the child process fails, or nil.
 	previous []configfile.Entry
-	// mayUseCache allows falling back to the cache file if the child process fails. It is true only for the child's first start.
+	// mayUseCache is true during the first start of the child process. If that start fails, the runner may fall back to the
+	// configuration saved in the --cache file.
 	mayUseCache bool
 	// These fields hold the last configuration with which the child process has failed, and the resulting error.
 	failed   map[string]string
@@ -299,7 +300,7 @@ func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) 
 	case r.files == "":
 		return nil
 	case r.signal != "":
-		// The child process will get a signal instead of a restart, so install the files now.
+		// Switch to the new files now. With --signal, the child process keeps running, and reloads them when it gets the signal.
 		return r.dir.Switch(entries, revision)
 	}
 	// Do not restart the child process for files that would not fit on the disk.

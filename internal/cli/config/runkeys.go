@@ -72,8 +72,8 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 	return entries, err
 }
 
-// findOverridden returns the keys whose values the child process does not receive, because a later --prefix overrides them. The map
-// argument is indexed by Entry.Source.
+// findOverridden returns the keys whose values the child process does not receive, because a later --prefix overrides them. The
+// argument "stored" maps each Entry.Source to its key in the store.
 func (r *runner) findOverridden(all []configfile.Layer, merged []configfile.Entry, stored map[string]kv.KeyValue) (keys []kv.KeyValue) {
 	received := r.received(merged)
 	for _, layer := range all {
@@ -95,7 +95,8 @@ func namelessText(key string) string {
 // merge combines the configuration entries from all --prefix flags. If two entries conflict, the later prefix wins.
 func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err error) {
 	if r.files != "" {
-		// With --files, even "tls" and "tls/cert" conflict, because "tls" cannot be both a file and a directory.
+		// With --files, each key becomes a file. Merge therefore treats keys such as "tls" and "tls/cert" as a conflict: "tls" cannot
+		// be both a file and a directory.
 		entries, _, err = configfile.Merge(all...)
 		return entries, err
 	}

@@ -172,11 +172,12 @@ func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Vi
 	} else if err != nil {
 		return nil, err
 	}
-	// Tolerate violations that already exist in unrelated keys.
+	// Collect the schema violations to tolerate: those that already exist in keys that this command does not touch.
 	tolerated := map[kv.Violation]bool{}
 	for _, v := range s.violations(keyschema.Document{Keys: values}) {
 		_, exists := values[v.Key[len(prefix):]]
-		// Tolerate no violations if Schema.Strict is set, because the cluster then validates all keys under the prefix on each write.
+		// If Schema.Strict is set, even an existing violation is not tolerated, because the cluster then validates all keys under the
+		// prefix on each write.
 		tolerated[v] = !s.Strict && !c.own[v.Key] && (exists || !strings.HasPrefix(v.Key+"/", c.prefix))
 	}
 	replacesAll := (c.prune || len(values) == 0) && strings.HasPrefix(prefix, c.prefix)

@@ -234,7 +234,7 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 // update renders the template with keys from the cluster, and writes the output file.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
-	// Only at startup may the cached keys be used after a failure.
+	// If the update fails, fall back to the cached keys. This is allowed only at startup, until the first update has succeeded.
 	fallback := r.cache
 	if r.started {
 		fallback = nil

@@ -84,8 +84,8 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 		return f.Close()
 	})
 	if err == nil && !changed && r.cache != nil && (!r.started || !bytes.Equal(output, r.accepted)) {
-		// Run --check even though the output file is up to date. Another process may have written it unchecked, and only checked values
-		// may be cached.
+		// Run the user's --check command on the existing output file, which another process may have written without a check. The
+		// template's keys may be cached only after the check has passed.
 		var target string
 		if target, _, err = r.file.Target(); err == nil {
 			err = r.runCheck(ctx, target)
@@ -119,7 +119,8 @@ func (r *renderer) reloadAndSave(ctx context.Context) error {
 	if err := r.reloadIfPending(ctx); err != nil {
 		return err
 	}
-	// Do not cache the keys if another process has replaced the output file in the meantime.
+	// Save the keys that the template has read in the cache file, unless another process has overwritten the rendered output in the
+	// meantime.
 	if r.cache != nil && r.unsaved != nil && !r.hasOther(r.accepted) {
 		r.cache.Save(r.unsaved)
 	}
@@ -186,8 +187,8 @@ func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
 		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
-		// If Ctrl-C has killed the --reload command, end this process too. Do not do this for --check, whose temporary file must still
-		// be deleted.
+		// If Ctrl-C has killed the user's --reload command, raise the same signal in this process. After a --check command, this
+		// process must keep running to delete the temporary file that was checked.
 		if flag == "--reload" {
 			status.Raise()
 		}

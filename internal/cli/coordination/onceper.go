@@ -41,13 +41,14 @@ type lastRun struct {
 	Host   string    `json:"host,omitempty"`
 }
 
-// maxEarly limits how far ahead of schedule a --once-per run may start. It must cover the hour that a day can lose to daylight saving
-// time.
+// maxEarly limits how much sooner than one full period --once-per allows the next run. It must be at least an hour, because daylight
+// saving time can shorten a day to 23 hours.
 const maxEarly = 2 * time.Hour
 
 // earliest returns the time from which --once-per allows the next run.
 func (s oncePerSchedule) earliest(last lastRun) time.Time {
-	// Allow a slightly early start, because cron is not exact. Refusing it would leave a whole period without a run.
+	// Allow the next run slightly before the period ends. Otherwise a cron job that fires a moment too soon would be skipped for a
+	// whole period.
 	return last.Period.Add(s.period - min(s.period/10, maxEarly))
 }
 
@@ -55,7 +56,7 @@ func (s oncePerSchedule) earliest(last lastRun) time.Time {
 func (s oncePerSchedule) next(last lastRun, now time.Time) lastRun {
 	run := lastRun{Started: now, Period: now}
 	if due := last.Period.Add(s.period); due.After(now) {
-		// The command starts early. Count the period from the scheduled time, so that the schedule does not drift.
+		// This run starts shortly before it is due. Begin its period at the due time anyway, so that the schedule does not drift.
 		run.Period = due
 	}
 	return run
@@ -85,8 +86,8 @@ func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last las
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
 	}
-	// The lock holder records a run before it starts the command, and takes the record back if the start fails. So if the lock is held,
-	// wait briefly and check again.
+	// Check whether another client holds the lock. It may have recorded a run of a command that then fails to start. In that case it
+	// withdraws the record, so wait briefly before reading the record again.
 	holders, err := store.Range(ctx, kv.Range{Key: []byte(s.lock + "/"), End: kv.Prefix([]byte(s.lock + "/")), CountOnly: true})
 	if err != nil {
 		return last, false, err
@@ -99,8 +100,8 @@ func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last las
 
 // store saves in the cluster when the --once-per command last ran.
 func (s oncePerSchedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
-	// Let the key expire at the end of the period. Without a TTL, a machine whose clock is a year ahead would block all runs for a
-	// year.
+	// Store the record of the run with a TTL, so that it expires when its period ends. Otherwise a record from a machine whose clock is
+	// a year ahead would block all runs for a year.
 	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
 		_, err = kv.Delete(ctx, fenced, s.key)
 	} else {
@@ -121,8 +122,8 @@ func (s oncePerSchedule) acquireWhileDue(
 		for retry.Sleep(waiting, min(startTime, s.period/10)) {
 			// Errors are ignored here, because the call of acquire below reports them.
 			if run, stillDue, err := s.mayBeDue(waiting, store); err == nil && !stillDue {
-				// Another host has started the command, so stop waiting for the lock. If we got the lock in the next period, the
-				// command would run twice in a row.
+				// Stop waiting for the lock, because another host has started this period's run. If that run lasted into the next
+				// period, we would get the lock then and repeat the command at once.
 				last, due = run, false
 				cancel()
 			}
@@ -163,11 +164,11 @@ func (h *holder) runIfDue(
 	return err
 }
 
-// recordAndRun stores the start time of the user's command in the cluster, and then runs the command. In this order, a crash cannot
-// cause a second run in the same --once-per period.
+// recordAndRun stores the start time of the user's command in the cluster, and then runs the command. The time is stored first, so that
+// a crash cannot lead to a second run in the same --once-per period.
 func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan oncePerSchedule, last lastRun, program []string) error {
 	uninterrupted := context.WithoutCancel(ctx)
-	// If the command fails to start, restore the previous start time, so that another machine can try.
+	// If the user's command fails to start, undo the record of this run, so that another machine can try.
 	h.notStarted = func() {
 		limited, cancel := context.WithTimeout(uninterrupted, releaseTimeout)
 		defer cancel()

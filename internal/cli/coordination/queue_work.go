@@ -164,7 +164,8 @@ func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 
 // isDenied reports whether the client lacks the permission to delete jobs.
 func (w *worker) isDenied(ctx context.Context) bool {
-	// This deletes nothing: without conditions, the Failure branch never runs. The store still checks the permissions for it.
+	// Test the permission to delete jobs without deleting any. The Failure branch of a transaction without comparisons never runs, but
+	// the store still checks its permissions.
 	_, err := w.client.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: []byte(w.name + queuekey.Jobs)}}})
 	return errors.Is(err, kv.ErrPermissionDenied)
 }

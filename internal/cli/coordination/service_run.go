@@ -183,11 +183,13 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	if err != nil {
 		return err
 	}
-	// Keep the child process running when ctx is canceled. The cause may be SIGHUP, which many programs treat as a request to reload.
+	// Run the child process with a context that outlives ctx. SIGHUP can cancel ctx, but for many programs it means "reload", not
+	// "stop".
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
-	// A port that is already in use delays the registration. With --no-port-check we cannot tell, so assume that it is in use.
+	// Check whether another process already listens on the service's port. If so, keepRegistered waits before it registers the service.
+	// With --no-port-check, assume that the port is in use.
 	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
@@ -250,8 +252,8 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 // can then never be registered.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
-	// Test the old address first. Otherwise a child that starts listening between the two tests would seem to listen only on the old
-	// address.
+	// Dial s.announced before the final address. In the opposite order, a child process that starts listening on both between the two
+	// dials would seem to listen only on s.announced.
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
 }
 
@@ -268,8 +270,8 @@ const (
 	portPoll = 25 * time.Millisecond
 	// portHint is the delay before the warning that the service's port accepts no connections.
 	portHint = 5 * time.Second
-	// bindTime delays the registration of a service whose port is already in use. The child process usually fails within this time, so
-	// the port's owner keeps its registration.
+	// bindTime is how long to wait before registering a service whose port another process already uses. It gives the child process
+	// time to fail to bind the port, before we would replace the other process's registration.
 	bindTime = 500 * time.Millisecond
 	// takeoverTime is how long to wait for another process that is registered as the same service instance. If it is still there
 	// afterwards, we assume that it shares the port, and register anyway.
@@ -308,8 +310,8 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// Give the registration request a little time to finish after ctx is canceled. If aborted, it could still create a registration
-		// that this process cannot remove.
+		// Let the request that registers the service continue for registerGrace after ctx is canceled. An aborted request might still
+		// succeed on the server, and leave a registration that this process cannot remove.
 		registering, cancel := retry.WithGrace(ctx, registerGrace)
 		r, err := register(registering, s.std, s.client, s.instance, s.ttl)
 		cancel()
@@ -332,8 +334,8 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 	return false, nil
 }
 
-// awaitOtherProcess waits until no other process is registered as this service instance, or until takeoverTime has passed. This keeps a
-// child process that is about to fail from replacing the registration of a healthy one.
+// awaitOtherProcess waits up to takeoverTime for another process to give up its registration as this service instance. Registering at
+// once would replace that registration, although our child process may yet fail because the port is in use.
 func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, takeoverTime)
 	defer cancel()

@@ -114,8 +114,8 @@ func (w *LogWriter) Wait(timeout time.Duration) {
 	}
 }
 
-// MemberOutput returns the standard streams of a process that runs members. A closed or blocked
-// output does not stop or terminate the process. flush waits up to a second for the last lines.
+// MemberOutput returns the standard streams for a server process. Writing to them never blocks or kills the process, even if the output
+// is stalled or closed. flush waits up to a second per stream for the last lines.
 func MemberOutput() (std cmdutil.Streams, flush func()) {
 	ignoreOutputSignals()
 	out, errs := NewLogWriter(os.Stdout), NewLogWriter(crashSafeStderr())

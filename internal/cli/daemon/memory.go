@@ -93,8 +93,8 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	}
 }
 
-// nextHeapLimit returns how long to wait before updating Go's heap limit again. margin is the number of bytes left until the process
-// uses 125% of its memory limit.
+// nextHeapLimit returns the delay until the next update of Go's heap limit. The delay shrinks with margin, the number of bytes by which
+// the process can grow before it is 25% over its memory limit.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }
@@ -117,8 +117,8 @@ const minGarbage = 30 << 20
 //   - the allocations of the last second
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
-		// A long scan makes a collection expensive, so allow at least as much garbage as there are bytes to scan. Under load, allow up
-		// to 2.5 times as much, aiming at one collection per second.
+		// Accept this percentage if it allows enough garbage between two collections. The goal is one second's worth of allocations. A
+		// collection's cost grows with the scanned bytes, so the goal is clamped to 1 to 2.5 times that size.
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {
 			return int(percent)
 		}

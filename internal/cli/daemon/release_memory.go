@@ -43,7 +43,8 @@ type idleDetector struct{ atLastCall, atLastEnd uint64 }
 
 // loadEnded reports whether the process has become idle after allocating a lot of memory.
 func (d *idleDetector) loadEnded(allocated, live uint64) bool {
-	// Collecting a large heap is expensive. So wait until the process has allocated at least as much as the live heap holds.
+	// The load has ended if the process has allocated little since the last call, but a lot since the previous load ended. The second
+	// threshold grows with the live heap, because collecting a large heap is expensive.
 	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
 	d.atLastCall = allocated
 	if ended {

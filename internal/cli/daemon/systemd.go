@@ -85,7 +85,8 @@ func (s *Systemd) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	hangup, restore := make(chan os.Signal, 1), func() {}
 	if !term.IsTerminal(int(os.Stdin.Fd())) { // a closed terminal still ends the process
 		signal.Notify(hangup, syscall.SIGHUP)
-		// 'concord init --start' and 'concord join' exit on SIGHUP. Turn that off, because SIGHUP now means "reload the settings".
+		// From here on, SIGHUP reloads the settings. So disable the handler that makes 'concord init --start' and 'concord join' exit
+		// on SIGHUP.
 		restore = childprocess.ReleaseHangup()
 	}
 	go func() {

@@ -196,8 +196,7 @@ type peerListener struct {
 	listeners *etcdListeners
 }
 
-// Again reopens the listeners for peer connections after the member has closed them. See
-// [concord.PeerListener].
+// Again implements [concord.PeerListener]. It opens the listeners for peer connections again after the member has closed them.
 func (p peerListener) Again() (net.Listener, error) {
 	if err := p.listeners.openPeers(); err != nil {
 		return nil, err

@@ -65,7 +65,8 @@ func (o *followOptions) start() (p history.Position, _ error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, o.save(p) // a wrong path must fail before the first record
 	} else if err == nil && len(text) == 0 {
-		// An empty file may have lost the saved position. Let the user decide where to continue.
+		// Reject an empty position file, because its content may have been lost. The user must decide where to resume reading the
+		// history.
 		return p, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the position file %s is empty", o.file),
 			"to start with the oldest record or at --since, delete the file")
 	} else if err == nil {

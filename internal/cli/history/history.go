@@ -224,7 +224,8 @@ func printReserved(stderr io.Writer, hidden int) {
 // noMatchError returns the error for a history query that found nothing. It is NotFound, or [kv.ErrHistoryGap] if a missing part of the
 // history could contain a match.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
-	// It is normal that old records are deleted for good. They count as missing only if the query names specific revisions or times.
+	// A query is bounded if it names specific revisions or times. Other queries do not treat expired records as missing, because it is
+	// normal for old history to be deleted.
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")
 	switch {

@@ -171,10 +171,11 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// A restored backup may already use the first token name, so also try a unique one.
+	// Name the token after the member. In a restored cluster that name may be taken, so fall back to a name that includes the token's
+	// ID.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
-		// The loop creates at most one token, because both attempts use the same ID. For an existing ID, CreateToken only records the
-		// owner.
+		// Both iterations use the same token ID, so at most one token is created. If the ID exists, CreateToken only records which
+		// machine the token belongs to.
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {
 			return err
@@ -226,7 +227,7 @@ func (m *machine) consoleText(member *started) string {
 		"To log in there, paste the output of: %s\n", member.self.ClientAddrs[0], m.command("token create --role root --ttl 12h"))
 }
 
-// command returns a command line of concord that uses the profile of the machine.
+// command returns the shell command with which the user can run concord with args, using the client settings of this machine.
 func (m *machine) command(args string) string {
 	if m.Service {
 		return "sudo concord " + args

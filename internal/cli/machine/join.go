@@ -120,7 +120,7 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	return state, m.saveKeys(state, pending, token)
 }
 
-// renewKeys uses a new join token to fetch the cluster's current cryptographic keys and a root token. It is for a computer that has
+// renewKeys uses a new join token to fetch the cluster's current cryptographic keys and a root token. It is for a machine that has
 // already joined.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
 	p, saved := &plan{Member: m.settings}, m.settings.File
@@ -136,8 +136,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	if kv.CodeOf(err) == kv.Exists && m.Service {
 		err = fmt.Errorf("%w; if that is the member of this machine, run 'systemctl stop concord' first", err)
 	}
-	// If the join request has failed, continue with the old cryptographic keys. A member must be able to start while the other members
-	// are stopped.
+	// If no new cluster secret and certificate authority were received, keep the old ones. This member must be able to start even if
+	// all other members are down.
 	if err != nil {
 		if ctx.Err() == nil {
 			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",
@@ -147,7 +147,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	}
 	// Update only the setting "join", so that the operator's edits to other settings survive.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
-	// Carry over these saved settings. checkFlags needs them if 'concord join' is interrupted and then run again.
+	// Copy these saved settings to pending.Settings. If 'concord join' is interrupted, checkFlags needs them in the next run.
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {
 			pending.Settings = pending.Settings.Set(name, saved[name])

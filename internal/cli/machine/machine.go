@@ -95,8 +95,8 @@ func (m *machine) flagText(name string) string {
 // plan contains the checked settings of a new member.
 type plan struct {
 	settings.Member
-	// listeners keep the new member's ports reserved. A second setup command on this machine then fails early, and does not use up its
-	// join token.
+	// listeners keep the new member's ports reserved. If a second 'concord join' runs at the same time, it finds the ports taken and
+	// fails before it has spent its join token.
 	listeners []net.Listener
 }
 

@@ -205,7 +205,7 @@ func (m *started) update(ctx context.Context) error {
 	return m.accept(status)
 }
 
-// accept stores the cluster status if it shows that the new member is ready, and returns an error if not.
+// accept returns an error unless status shows that the newly started member is ready. On success, it saves status in m.
 func (m *started) accept(status client.ClusterStatus) error {
 	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
 	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 || status.Members[at].Report == nil {
@@ -259,6 +259,7 @@ func (m *started) getsVote(ctx context.Context) bool {
 // promoted.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
-	// Untested connections show up as reduced fault tolerance although all voters respond.
+	// If all voters respond, but the cluster survives fewer failures than their number allows, assume that some connections between
+	// them are not tested yet.
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)
 }

@@ -55,8 +55,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Rely on the saved phase, not on whether the data directory exists. After a disk loss, creating the data again would start a
-	// second cluster.
+	// Create the data only if the setup state file says that this step is still due. A missing data directory may instead mean a lost
+	// disk, and new data would then start a second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
@@ -79,7 +79,7 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore copies the cluster ID from the join token to the setup state, if a restore has changed the ID.
+// followRestore updates state.ClusterID from the join token if the cluster was restored from a backup and now has a new ID.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return
@@ -88,7 +88,8 @@ func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	authorities, _ := certs.ParseCertificates(keys.Authorities)
 	sameKeys := slices.ContainsFunc(authorities, func(c *x509.Certificate) bool { return certs.PinOf(c) == certs.Pin(token.Pin) })
 	stored := backup.ClusterOf(m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"]))
-	// Accept the token's cluster ID if the data directory has the same ID. If there is no data, a matching CA certificate is enough.
+	// Accept the join token's cluster ID if the data directory stores the same ID. If it stores none, accept the ID if the token
+	// matches this machine's CA certificate.
 	if stored == token.Cluster || stored == 0 && sameKeys {
 		state.ClusterID = token.Cluster.String()
 	}

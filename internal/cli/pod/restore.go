@@ -111,8 +111,8 @@ func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 	return nil
 }
 
-// startGeneration starts a restored or recovered cluster, and waits until the other pods have joined it. The callback writes the new
-// cluster's data.
+// startGeneration starts a new generation of the cluster, which is the result of a restore or recovery. It calls create to write the
+// new data, and then waits until the other pods have joined.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
 	if isModeEtcd() {
 		return clierr.Usage(errors.New("this command needs the mode serve"),
@@ -125,7 +125,8 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 	if err := p.checkOthersCanFollow(ctx); err != nil {
 		return err
 	}
-	// Stop this pod's member to free memory. If the new data cannot be written, the member restarts with its old data.
+	// Stop this pod's member while the restored or recovered data is written, to free memory. If the write fails, the member restarts
+	// with its old data.
 	if err := whilePaused(ctx, func() error { return p.createGeneration(ctx, create) }); err != nil {
 		return err
 	}

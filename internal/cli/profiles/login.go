@@ -232,7 +232,7 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 	}
 	switch {
 	case !valid:
-		// Losing an invalid token does no harm, so do not ask.
+		// Replace an invalid token without asking for confirmation, because losing it does no harm.
 		fmt.Fprintf(env.Err, "The %s of the profile %s is no longer valid, and is replaced.\n", caller, p.Name)
 		return nil
 	case !yes && !env.Interactive():

@@ -51,8 +51,8 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	if err := confirmCredentials(ctx, env, old, p, yes); err != nil {
 		return err
 	}
-	// Keep each endpoint that a member advertises. Also keep each endpoint at which a member responds, such as a public address. Remove
-	// the rest.
+	// Remove the outdated endpoints from the profile. An endpoint stays if a member of this cluster advertises it or responds at it
+	// (for example, at a public address).
 	cfg.ClusterID = p.ID()
 	advertised := advertisedAddrs(cfg, p, members)
 	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
@@ -70,8 +70,8 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	return err
 }
 
-// findCluster refreshes the client profile, even if a restore or recovery has changed the cluster ID. It may replace the token in cfg
-// and p.
+// findCluster connects to the cluster of the client profile p, updates p, and returns the members. It finds the cluster even if a
+// restore or recovery has changed its ID. If it has to log in again, it stores the new token in cfg and p.
 func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *client.Config, p *profile.Profile) (
 	[]client.MemberStatus, error,
 ) {

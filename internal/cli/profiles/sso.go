@@ -93,8 +93,8 @@ func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	return err == nil
 }
 
-// endReplacedLogin logs out the browser session of an overwritten profile, which may be nil. A later 'concord logout' ends only the new
-// session, so copies of the old token would stay valid.
+// endReplacedLogin ends the browser login of the old profile, if any, which p has replaced. Otherwise the old token would stay valid
+// even after 'concord logout', which ends only the login of p.
 func endReplacedLogin(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile) {
 	if old == nil || !fromBrowser(old) || old.Token == p.Token {
 		return

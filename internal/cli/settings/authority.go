@@ -38,7 +38,8 @@ func (s *Member) joinKeys() (server.JoinKeys, error) {
 		err = file.ReadSecret(s.Env)
 		keys.Secrets = file.Secret
 	}
-	// Refuse joins during an emergency key rotation. Check this after reading the keys, because a rotation can start during the read.
+	// Refuse joins during an emergency rotation of the cluster's cryptographic keys. Check this last, because a rotation may have
+	// started while the code above was reading them.
 	if s.TLS.keys != nil && s.TLS.keys.Closed() {
 		keys.Refusal = "it replaces its keys; first complete 'concord cluster rotate-keys'"
 	}
@@ -119,7 +120,7 @@ func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 		// Use the local address that leads to seeds[0], the member that 'concord join' contacted.
 		addrs, _ = discovery.AdvertiseTo(s.Peers.Addr, seeds[0])
 	default:
-		// The cluster's first member has no seeds, so it advertises its addresses in all networks.
+		// The cluster's first member has not joined through another member, so it advertises its addresses in all networks.
 		addrs, _ = discovery.AdvertiseAll(s.Peers.Addr)
 	}
 	return addrs
@@ -216,7 +217,8 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 	for _, name := range append(likely, others...) {
 		// Skip a DNS name that also resolves to another machine, because it names a group of machines.
 		foreign := func(ip netip.Addr) bool {
-			// The host's own name may resolve to a loopback address, such as 127.0.1.1 on Debian.
+			// An address belongs to another machine if it is not in m.addrs. A loopback address is accepted for a loopback-only
+			// listener, and for this machine's host name, which Debian resolves to 127.0.1.1.
 			return !slices.Contains(m.addrs, ip.Unmap()) && !(ip.IsLoopback() && (isHost(name) || m.isLocal()))
 		}
 		if found := m.lookup(name); len(found) > 0 && !slices.ContainsFunc(found, foreign) {

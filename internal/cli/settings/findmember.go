@@ -34,8 +34,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 		return err
 	}
 	isRemoved := func(m backup.FoundMember) bool { return m.Removed }
-	// Skip the data directories of removed members. With --leave-on-stop, however, every stopped member is removed. It must reuse its
-	// directory, or it could form a second cluster.
+	// Skip the data directories of removed members, unless --leave-on-stop is set. With that flag, a member is removed whenever it
+	// stops. If it restarted in an empty directory, it could form a second cluster.
 	if !s.Cluster.LeaveOnStop {
 		members = slices.DeleteFunc(members, isRemoved)
 	}
@@ -65,8 +65,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 	return nil
 }
 
-// checkStrayData keeps a member from starting empty by mistake. It returns an error if the member's data, such as a restored backup,
-// seems to be in a directory near the default one.
+// checkStrayData keeps a member from starting empty by mistake. Before the first start, it returns an error if the member's data seems
+// to be in the wrong directory, for example after a restore.
 func (s *Member) checkStrayData() error {
 	if s.dataBase == "" {
 		return nil
@@ -130,7 +130,8 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 
-// findPortsOfNamedMember listens on the first free client and peer ports, if ports are chosen automatically.
+// findPortsOfNamedMember listens on the first free client and peer ports, for a member whose name is already known. It does nothing
+// unless ports are chosen automatically.
 func (s *Member) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil

@@ -42,7 +42,8 @@ type Config struct {
 	OnDuplicate func(*DuplicateCluster)
 	// Leaderless reports whether the cluster of this process has no leader. Optional.
 	Leaderless func() bool
-	// SeedsPending reports whether a query to a seed address is still in progress; see [Input.SeedsPending]. It may be nil.
+	// SeedsPending reports whether a query to a seed (an initial address at which to look for members) is still in progress; see
+	// [Input.SeedsPending]. It may be nil.
 	SeedsPending func() bool
 	// OnWaiting is called with the reason why the bootstrap is not complete, each time that the
 	// reason changes. It must not call the Bootstrapper. Optional.

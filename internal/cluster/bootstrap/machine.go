@@ -130,7 +130,7 @@ type DuplicateCluster struct {
 	Addrs []string
 	// OtherAddrs are the peer addresses of the process in the second cluster.
 	OtherAddrs []string
-	// OtherKeep is true if an operator has chosen to resolve the conflict by keeping the data of the cluster with the ID Other.
+	// OtherKeep is true if an operator has decided that the other cluster with the same name keeps its data.
 	OtherKeep bool
 }
 
@@ -146,11 +146,11 @@ type Input struct {
 	IsResponse bool
 	// Target is the name under which [Settings].Peers lists the process that has responded. It is empty if Peers is not configured.
 	Target string
-	// Delayed is true if this process was suspended or a query has timed out. The process may then have missed an existing cluster, so
-	// it searches longer; see maxDelays.
+	// Delayed is true if this process was suspended, or if its query to another process has timed out. An existing cluster may then
+	// have gone unnoticed, so the process extends its search for one; see maxDelays.
 	Delayed bool
-	// SeedsPending is true while a query to a seed address is in progress. It delays forming a one-member cluster, because a slow seed
-	// may belong to an existing cluster.
+	// SeedsPending is true while this process waits for a response from a seed, an address configured for finding other members. The
+	// seed may belong to an existing cluster, so the process does not form a one-member cluster yet.
 	SeedsPending bool
 }
 
@@ -184,7 +184,8 @@ type Machine struct {
 	// startedAt is when this process started. proposedAt is when it proposed a cluster. enoughSince
 	// is when it had found enough other processes to propose a cluster.
 	startedAt, proposedAt, enoughSince time.Duration
-	// proposerSeenAt is the last time at which this process had a sign of life from the process whose proposal it has accepted.
+	// proposerSeenAt is when this process last had a sign of life from the proposer, that is, the peer whose proposal for a new cluster
+	// it has accepted.
 	proposerSeenAt time.Duration
 	// The flag "started" is set by the first call of Step. The flag "enough" is true while this process could propose a cluster with
 	// the peers that it has found.

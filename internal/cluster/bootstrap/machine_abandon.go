@@ -26,7 +26,7 @@ func (m *Machine) abandon() bool {
 		return false
 	}
 	var proposal *Proposal
-	// Withdraw if a new process has replaced the one whose proposal we accepted.
+	// Abandon the proposal for a new cluster that this process has accepted, if its proposer has been replaced by a new process.
 	if own := m.rec.Proposal; m.rec.Phase == Promised && !m.rec.hasAbandoned(own) && m.proposerReplaced(own) {
 		proposal = own
 	}
@@ -47,7 +47,8 @@ func (m *Machine) abandon() bool {
 	return true
 }
 
-// proposerReplaced reports whether the process that made the proposal has gone silent, and a new process now responds under its name.
+// proposerReplaced reports whether the process that proposed the new cluster p has stopped responding, and another process now responds
+// under the same member name.
 func (m *Machine) proposerReplaced(p *Proposal) bool {
 	o := m.findMember(p.member(p.Proposer))
 	if o == nil || o.status == nil {

@@ -10,8 +10,8 @@ import (
 
 const maxPeers = 3 * MaxMembers
 
-// key returns the map key for a process in m.peers. This is the name of the process if the members' names are configured in advance,
-// and otherwise its ID.
+// key returns the key under which m.peers stores a peer. It is the peer's name if the member names are configured in advance, and
+// otherwise the peer's ID.
 func (m *Machine) key(id uint64, name string) string {
 	if m.names != nil {
 		return name
@@ -188,7 +188,7 @@ func (o *peer) inPhase(phase Phase) bool { return o.status != nil && o.status.Re
 // nameConflict reports whether another process has recently used the name of this process.
 func (m *Machine) nameConflict() bool { return m.conflictSeen && m.now-m.conflictAt <= m.settings.Lost }
 
-// candidates returns the processes that the proposal of a new cluster can include, ordered by ID.
+// candidates returns the status of each peer that is available to form a new cluster, ordered by ID.
 func (m *Machine) candidates() []*Status {
 	var list []*Status
 	for _, o := range m.peers { // any order: sorted below

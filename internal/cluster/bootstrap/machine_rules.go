@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// checkExistingCluster sets out.Err if the peers have formed a cluster without this process. It reports whether the bootstrap may stop
-// now.
+// checkExistingCluster sets out.Err if the peers have formed a cluster without this process. It reports whether it is safe to end the
+// bootstrap with that error now.
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
@@ -32,7 +32,8 @@ func (m *Machine) checkExistingCluster(out *Output) bool {
 		}
 		out.Err = exists
 	}
-	// A process that has proposed a cluster must first resolve its proposal, or it could end up in two clusters.
+	// Do not end the bootstrap while this process's own proposal for a cluster is undecided. The proposal could still succeed, and the
+	// process could end up in two clusters.
 	return out.Err != nil && m.rec.Phase != Proposed
 }
 
@@ -199,8 +200,8 @@ func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// If we have withdrawn from the proposed cluster, a member other than its proposer must confirm that it was formed. The proposer
-	// could be alone in it, because everyone else may have withdrawn too.
+	// If this process has abandoned the proposal, ignore the proposer's report that the cluster was formed. All other members may have
+	// abandoned the proposal too, leaving the proposer alone in its cluster.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }

@@ -31,8 +31,8 @@ type Proposal struct {
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
-	// History is true if the new cluster records key changes from the start. All founding members that responded must have enabled
-	// [Settings.History]. Old releases (feature level 1) never set this field.
+	// History is true if the new cluster records key changes from the start. The proposer sets it only if all reachable members have
+	// enabled [Settings.History]. Old releases (feature level 1) never set it.
 	History bool `json:"history,omitempty"`
 	// Level is the feature level for the new cluster: the highest one that all responding members accept. The cluster starts at a
 	// higher level if [Proposal.History] requires one.
@@ -123,8 +123,8 @@ type Status struct {
 	Version int `json:"version"`
 	// ClusterName is the cluster name; it may be empty.
 	ClusterName string `json:"group,omitempty"`
-	// Name is the name of the sender. Names contains the sorted names in the sender's list of peers.
-	// Expect is the expected cluster size, if the sender has no such list.
+	// Name is the name of the sender. If the sender is configured with a list of peers, Names contains their sorted names. Otherwise,
+	// Expect is the cluster size that the sender expects.
 	Name   string   `json:"name"`
 	Names  []string `json:"names,omitempty"`
 	Expect int      `json:"expect,omitempty"`
@@ -138,7 +138,7 @@ type Status struct {
 	// PeerAddrs and ClientAddrs are the addresses of the sender.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Keep matters when two clusters with the same name are found. It is true if an operator has chosen to keep the sender's data.
+	// Keep is true if an operator has decided that the sender keeps its data if a second cluster with the same name is found.
 	Keep bool `json:"keep,omitempty"`
 	// Lineage contains the current and the previous IDs of the sender's cluster; see [Settings.Lineage]. Older versions of Concord do
 	// not send it.
@@ -154,8 +154,8 @@ type Status struct {
 	Record Record `json:"record"`
 }
 
-// version is the version of the message Status. Version 1 supported only member lists, and all listed
-// members had to respond.
+// version is the protocol version that is sent in each [Status] message. Version 1 could form a cluster only from a fixed list of
+// members, all of which had to respond.
 const version = 2
 
 // The limits of received messages. With these limits, a Status always fits into one call of the transport.

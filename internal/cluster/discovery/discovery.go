@@ -120,9 +120,8 @@ const (
 	DefaultGossipPort = 7946
 	// DefaultMulticastPort is the UDP port of beacons.
 	DefaultMulticastPort = 2384
-	// DefaultIPv4 is the IPv4 multicast group. It is in the organization-local scope for private
-	// use (RFC 2365, section 6.2). Beacons have a time to live of 1 and therefore stay on the local
-	// network.
+	// DefaultIPv4 is the IPv4 multicast group. It is in the organization-local scope for private use (RFC 2365, section 6.2). Packets
+	// are sent to it with a time to live of 1, so they stay on the local network.
 	DefaultIPv4 = "239.192.67.78"
 	// DefaultIPv6 is the IPv6 multicast group: link-local, and transient, so that it needs no
 	// registration (RFC 4291, section 2.7).

@@ -83,8 +83,8 @@ func newRegistry(cfg Config, reportInvalid func(error)) *registry {
 	}
 }
 
-// current returns the announcement of this process, and increments its Stamp field after a change.
-// ok is false during a [Scan], which announces nothing.
+// current returns the announcement of this process. If its content has changed, current increments its version number, Stamp. ok is
+// false during a [Scan], which announces nothing.
 func (r *registry) current() (a Announcement, ok bool) {
 	if r.readSelf == nil {
 		return a, false
@@ -148,7 +148,8 @@ func (r *registry) gossipAddr() string {
 
 // observe stores the announcement of another process, and reports whether it is new.
 //
-// For a relayed announcement, pass an empty sender address. The duration says how long ago anyone last heard from the process directly.
+// The argument "from" is the address of that process, or empty if a third process has relayed the announcement. The argument "age" is
+// the time since anyone last heard from the process directly.
 func (r *registry) observe(a Announcement, source, from string, age time.Duration) bool {
 	validAge := age >= 0 && age < expireAfter
 	if a.Cluster != r.cluster || a.ID == 0 || !validAge {
@@ -159,7 +160,8 @@ func (r *registry) observe(a Announcement, source, from string, age time.Duratio
 	s := Process{Announcement: a, Source: source, From: from, LastSeen: now.Add(-age)}
 	r.mu.Lock()
 	if announces && a.ID == self.ID {
-		// An announcement with our own ID is normally an echo of one that we sent. Check whether it can be.
+		// An announcement with our own ID is normally an echo of one that we sent. It contradicts our current announcement if its
+		// content differs although it is not older.
 		contradicts := !self.newer(a) && !a.SameContent(self)
 		if a.newer(self) || contradicts {
 			// The announcement has our ID, but we never sent it. So a second process is using our data directory, or a copy of it.

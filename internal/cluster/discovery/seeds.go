@@ -199,7 +199,8 @@ func (r *seedRound) reportLookup(ctx context.Context, target string, err error) 
 	r.mu.Lock()
 	isQueried := r.found[target]
 	r.mu.Unlock()
-	// Skip seeds of the form IP:PORT. Their lookup always succeeds, which would make an unreachable seed look healthy.
+	// Do not report the lookup if target is an IP:PORT that is queried directly. Such a lookup always succeeds, which would make an
+	// unreachable address look healthy.
 	if !isQueried {
 		r.report(ctx, target, err)
 	}

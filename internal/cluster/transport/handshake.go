@@ -30,10 +30,10 @@ type hello struct {
 	purpose  uint8
 	cluster  uint64
 	from, to uint64 // to is 0 in a call
-	// The incarnation number changes each time the sender's process restarts.
+	// incarnation changes each time the sender's process restarts.
 	//
-	// The link number is shared by the sender's three long-lived connections to this peer. It is 0 on a connection for a single stream
-	// or call.
+	// link identifies the set of three long-lived connections to which this connection belongs. It is 0 if the connection carries only
+	// one stream or call.
 	incarnation, link uint64
 	scope             uint32 // see scopeChecksum
 }

@@ -55,8 +55,7 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed identifies the newest set of connections (link) on which this peer has sent a message or ping. It is that link's
-	// sequence number, or 0.
+	// lastUsed is the sequence number of the newest [inboundLink] on which this peer has sent a message or ping, or 0 if there is none.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.
@@ -84,7 +83,8 @@ func (l *inboundLink) recordRival(conn net.Conn) {
 	if l.contested.IsZero() {
 		l.contested = time.Now()
 	}
-	// A restarted peer looks like a second process until its old connections time out, so do not warn yet.
+	// Wait for two peer timeouts before warning that two processes use the same member ID. A peer that has merely restarted looks the
+	// same until its old connections time out.
 	if time.Since(l.contested) <= 2*l.t.cfg.PeerTimeout {
 		return
 	}

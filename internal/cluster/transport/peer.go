@@ -264,7 +264,8 @@ func (p *peer) reportUp(l *outboundLink) {
 	if p.link.Load() != l || p.reportedUp {
 		return // the link was lost again, or this was reported before
 	}
-	// A link that was opened before the peer last went down may be broken. Trust it only after it has answered a new ping.
+	// Report the peer as up only if the link was opened, or has answered a ping, since the connection to the peer was last lost. Any
+	// other link may be broken too.
 	if l.opened > p.lastLoss || l.lastPonged[Control].Load() >= int64(p.lastLossAt) {
 		p.reportedUp = true
 		p.t.cfg.Handler.PeerUp(p.id)

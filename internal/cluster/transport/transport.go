@@ -330,7 +330,7 @@ func (t *Transport) inOtherHistory(id uint64) bool {
 	if len(t.separated) == 0 {
 		return false
 	}
-	// Treat an unknown member as left out by the recovery. It may belong to the old cluster, which can still be running.
+	// After a disaster recovery, assume that an unknown member belongs to the old cluster, which may still be running.
 	unknown := !t.removed[id] && t.findPeer(id) == nil
 	return unknown || slices.Contains(t.separated, id)
 }

@@ -30,8 +30,8 @@ type Entry struct {
 	// Path is nil unless the format has nested maps.
 	Path *Path
 
-	// outline, if set, is the key that [Merge] uses instead of Key. It spells a name such as "/api/v1" as ".api.v1", so that the
-	// slashes do not create nested maps.
+	// outline, if set, is a variant of Key that [Merge] splits at slashes to find the nested maps. In it, a single name such as
+	// "/api/v1" is written as ".api.v1", so that the name is not split.
 	outline string
 	// typed is the value as a boolean, number or list. If it is set, [Encode] writes it instead of the string value; see [WithTypes].
 	typed *typedValue

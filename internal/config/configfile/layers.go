@@ -37,7 +37,8 @@ func (s Selector) Check() error {
 	return fmt.Errorf("%q is not a number from 1, base or NAME=VALUE", s)
 }
 
-// Select returns the documents that match s, in file order. Pass every selector from the command line as the final arguments.
+// Select returns the documents that match s, in file order. The argument "all" must list every selector on the command line, because
+// they determine which documents [Base] matches.
 func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {

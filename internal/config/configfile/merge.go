@@ -17,11 +17,11 @@ type Layer struct {
 // level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest records which input file has most recently used this name as a value, as a map, and so on. Each element is that file's
-	// first such entry.
+	// latest has one element for each role that this node's name can have, such as value or map. The element comes from the last input
+	// file that used the name in that role, and is the first matching entry of that file.
 	latest [roles]*layerEntry
-	// These are the entries that a later file can override. For example, the entries at the index asMap are dropped if a later file
-	// defines this name as a map.
+	// replaceable lists the configuration entries that a later input file can override. For example, the entries in replaceable[asMap]
+	// are dropped if a later file defines this node as a map.
 	replaceable [roles][]*layerEntry
 	// keys contains the merged entries whose path ends at this tree node. There can be several if one input spells the same name in
 	// different ways.
@@ -46,8 +46,8 @@ type step struct {
 // replacedBy returns the ways in which a later file can override this name: with a value, null, a list or a map. For example, the map
 // db/port=2 overrides the value db=1.
 func (s step) replacedBy(layer int) []role {
-	// Check how else the same input file uses this name. If it has both db=1 and db/port=2, a later file can override one without
-	// removing the other.
+	// has reports whether this input file uses the name in the role r, such as value or map. A file can use several roles, as in db=1
+	// and db/port=2. A later file can then override one of them and keep the other.
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {
 	case s.role <= asNull && !has(asMap) && !has(asList):
@@ -199,7 +199,7 @@ func (m *merger) path(e *layerEntry, isFile bool) (path []step) {
 		if r == asValue && e.Null {
 			r = asNull
 		} else if isFile && (r == asList || r == asElement) {
-			// In a file name, a suffix such as "[0]" is not a list index.
+			// In a file name such as "a[0]", the brackets are not a list index. Treat "a" as a plain prefix of the name.
 			r = asPrefix
 		}
 		l = l.below[name]

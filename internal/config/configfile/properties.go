@@ -76,7 +76,8 @@ func (l *propertiesLines) besideComment(mark byte) bool {
 	return isComment(l.previous) || isComment(following)
 }
 
-// continued appends the next line as long as the line ends with an odd number of backslashes.
+// continued returns the given line joined with its continuation lines. A line is continued if it ends with an odd number of
+// backslashes.
 func (l *propertiesLines) continued(line string) string {
 	var b strings.Builder
 	for (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 {

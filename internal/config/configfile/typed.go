@@ -91,8 +91,8 @@ func (n *node) toYAML() *yaml.Node {
 		out.Value = "null"
 	case n.typed:
 	case len(n.text) > len("off") && n.text[0] != '_' && envName.MatchString(n.text):
-		// Let the YAML encoder decide whether this word needs quotes. Words of up to three characters are always quoted, because YAML
-		// 1.1 reads "no" and "off" as booleans.
+		// Tag the word as a string, so that the YAML encoder quotes it only if necessary. Short words such as "no" and "off" are
+		// booleans in YAML 1.1, so the default case below always quotes them.
 		out.Tag = "!!str"
 	default:
 		out.Style = yaml.DoubleQuotedStyle

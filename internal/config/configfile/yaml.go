@@ -139,7 +139,8 @@ func checkFlowColons(n *yaml.Node) error {
 	}
 	for i, child := range n.Content {
 		isName := n.Kind == yaml.MappingNode && i%2 == 0
-		// In [&a :b], YAML 1.2 sees the string ":b", but the library sees a map entry with an empty key.
+		// Reject an empty, unquoted map key. The YAML library produces one for [&a :b], which YAML 1.2 reads as a list with the string
+		// ":b".
 		if isName && isPlain(child) && child.Value == "" {
 			return fmt.Errorf("line %d: the name is empty; write a text that starts with a colon in quotes", child.Line)
 		}

@@ -17,7 +17,8 @@ import (
 
 // yamlDocuments returns the documents that are not empty. It does not expand aliases.
 func yamlDocuments(text string) ([]*yaml.Node, error) {
-	// The placeholder starts with Q because \Q is not a valid YAML escape. A preceding backslash thus cannot turn it into one.
+	// Start the random placeholder with Q, so that it cannot form a valid escape sequence if it follows a backslash. YAML has no escape
+	// \Q.
 	mask := yamlMask("Q" + rand.Text()[:12])
 	// Hide the characters and escape sequences that the YAML library would misread.
 	masked := mask.hide(text)

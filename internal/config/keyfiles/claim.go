@@ -115,8 +115,7 @@ func (c *FileClaim) Release() {
 	c.marker = nil
 }
 
-// holds reports whether the open file "marker", which [claim] has returned, is still the file at path. It returns false if marker is
-// nil.
+// holds reports whether path still refers to the open lock file marker. It returns false if marker is nil.
 func holds(marker *os.File, path string) bool {
 	return marker != nil && marker.Name() == path && atomicfile.HasName(marker)
 }

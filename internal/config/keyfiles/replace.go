@@ -90,8 +90,8 @@ func (f *Files) hold(dir string) error {
 	return nil
 }
 
-// BeforeRead remembers the revision of the files on disk. Call it before reading keys from the store. The next write can then detect
-// and keep newer files from another process.
+// BeforeRead remembers the revision of the files on disk. Call it before reading keys from the store. If another process writes newer
+// files in the meantime, f then notices and does not overwrite them.
 func (f *Files) BeforeRead() {
 	data, _ := os.ReadFile(filepath.Join(f.Dir, revisionFile)) // missing before the first write
 	f.seen = string(data)
@@ -103,7 +103,8 @@ var errOutdated = errors.New("the files have other entries")
 // Outdated reports whether another process has overwritten the files with stale data, so that they must be written again.
 // [Files.BeforeRead] must be called first.
 //
-// If the files are up to date, Outdated marks them with the given revision. This keeps a slower process from writing older data.
+// If the files match the entries, Outdated saves the given revision in their directory. A process that has read an older revision then
+// leaves the files alone.
 func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
 	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
 }
@@ -116,8 +117,8 @@ func hashOf(entries []configfile.Entry) string {
 	return fmt.Sprintf("%x\n", h.Sum(nil))
 }
 
-// publish locks the directory against other processes, and lets the callback write the entries as files. With a nil callback, it only
-// checks that the files are up to date.
+// publish locks the directory against other processes, and calls write() to store the entries as files. If write is nil, publish
+// instead checks that the files are up to date.
 func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write func(string, []string, []configfile.Entry) error) error {
 	names, err := f.Names(entries)
 	if err != nil {
@@ -140,8 +141,8 @@ func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write 
 	currentRevision, currentHash, _ := strings.Cut(string(current), "\n")
 	mine, hash := fmt.Sprintf("%020d", revision), hashOf(entries) // with leading zeros, revisions can be compared as text
 	switch {
-	// Keep newer files that another process has written since BeforeRead. A higher revision alone does not prove that files are newer,
-	// because a restore can lower the cluster's revision.
+	// Leave the files alone if another process has changed them since BeforeRead and their revision is higher than ours. Unchanged
+	// files with a higher revision may date from before a restore, which can lower the cluster's revision.
 	case err != nil || string(current) != f.seen && currentRevision > mine:
 		return err
 	case write != nil:
@@ -232,8 +233,8 @@ func moveInto(from, to string) error {
 
 // write creates missing files, atomically replaces outdated ones, and sets the mode and the owner of all.
 func (f *Files) write(dir string, names []string, entries []configfile.Entry) error {
-	// Mark stagingDir as prepared, so that the loop below leaves its mode alone. Setting the mode would clear the directory's inherited
-	// setgid bit.
+	// The loop below sets the mode of each directory that is not yet in the map "prepared". Make it skip stagingDir, because setting
+	// the mode would clear that directory's inherited setgid bit.
 	access, prepared := f.Access, map[string]bool{stagingDir: true}
 	// Always set a mode, because an existing file can have another mode from an earlier run.
 	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600)))

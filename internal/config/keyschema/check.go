@@ -33,9 +33,9 @@ func quote(text string) string { return shorten(fmt.Sprintf("%q", shorten(text))
 // result is the outcome of a schema check: invalid, valid or undecided. A check is undecided if the answer depends on keys that it
 // cannot see. The negation of an undecided result is undecided too.
 type result struct {
-	// If there are failures, the configuration is invalid, whatever its unseen keys contain.
+	// failures lists the schema violations in the checked keys. Each makes the configuration invalid, whatever its other keys contain.
 	failures []failure
-	// certain is true if the configuration is valid, whatever its unseen keys contain.
+	// certain is true if the checked keys prove that the configuration is valid, whatever its other keys contain.
 	certain bool
 	// evaluated lists the properties or list items that some subschema may have checked. The JSON Schema keywords unevaluatedProperties
 	// and unevaluatedItems need this list.

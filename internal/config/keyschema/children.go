@@ -114,7 +114,8 @@ func (t *visit) possibleNames() int {
 	} else if !t.hidesEmptyMaps(t.v) {
 		return count
 	}
-	// An empty map has no key in the store. So also count the properties that could exist as empty maps.
+	// allowsEmptyMap reports whether a property with the schema n may be an empty map. An empty map has no key in the store, so such a
+	// property may exist unseen and must be counted too.
 	allowsEmptyMap := func(n *node) bool {
 		empty := &value{kind: exact, data: map[string]any{}}
 		return t.check(n, empty, true).certain && empty.describedAsMap

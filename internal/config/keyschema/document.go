@@ -86,7 +86,7 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 			violation = &Violation{name, "strict", "no key below a key that has a value"}
 		}
 		if violation != nil {
-			// Put a placeholder into the tree instead of the invalid value.
+			// Report the violation, and mark the key's value as unknown in the JSON document that is being built.
 			out, v = append(out, *violation), &value{kind: unknown}
 		}
 		if path != nil {
@@ -136,8 +136,8 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath returns the key's path as it is nested in the configuration file, such as ["db", "port"]. Pass the path that
-// [checker.locate] has derived from the schema.
+// realPath returns the key's path as it is nested in the configuration file, such as ["db", "port"]. The argument is the path that
+// [checker.locate] has inferred from only the key's name and the schema.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -167,10 +167,8 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules reports whether the server would check a key against the wrong schema rules. For example, it may mistake a property
-// "a/b" for "b" inside "a".
-//
-// Pass the key's path as the server sees it, and then as the file has it.
+// hasOtherRules reports whether the server would check a key against the schema rules of another property. For example, a configuration
+// file has the key at the path ["a/b"], but the server has located it at ["a", "b"].
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)
@@ -245,7 +243,7 @@ func (v *value) hasValueAbove(path []string) bool {
 // insert adds the value of a key to the tree v. The caller must insert parents first: "a" before "a/b".
 func (v *value) insert(path []string, leaf *value) {
 	for _, name := range path {
-		// Inserting "a/b" discards the value of "a", unless that value is a JSON object.
+		// v is a parent of the inserted key, so it must become a map. Discard its old content, unless it is a map already.
 		if v.byName == nil {
 			v.children = nil
 		}

@@ -16,7 +16,8 @@ var (
 	durationText = regexp.MustCompile(`^P(\d+W|(\d+Y)?(\d+M)?(\d+D)?(T(\d+H)?(\d+M)?(\d+(\.\d+)?S)?)?)$`)
 )
 
-// formats contains the values of the keyword "format" that a strict schema checks.
+// formats maps each supported value of the JSON Schema keyword "format" to a function that checks it. Formats are checked only in
+// strict mode; see [CompileMode].
 var formats = map[string]func(string) bool{
 	"date": isDate, "time": clockText.MatchString, "hostname": isHostname,
 	"uuid":          regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`).MatchString,

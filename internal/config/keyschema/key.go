@@ -29,8 +29,8 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// A typo in the key's name can cause the misleading error "expected a map". Do not let that error replace an error about the
-		// name.
+		// Check the key's value. If the key's name already has an error (f), prefer that error to "expected a map", which can be a side
+		// effect of a typo in the name.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -86,10 +86,11 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	return path, first
 }
 
-// locateBelow extends a JSON path with the remaining parts of a key. It tries several splits, because "a/b" can be one property name or
-// two.
+// locateBelow appends the remaining parts of a key to the JSON path parent. It tries several ways to group the parts, because "a/b" can
+// be one property name or two.
 //
-// If the boolean result is true, the caller must not try another split. Doing so could hide a typo in the key.
+// The result "confirmed" means that parent is the right start of the path. The caller must then not try another parent, which could
+// hide a typo in the key.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -137,7 +138,7 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 			others = append(others, choice)
 		}
 	}
-	// If the schema declares some of the candidate names, return only those, longest first.
+	// Prefer the property names that the schema declares, and ignore all other ways to split the key. The longest name comes first.
 	if len(declared) > 0 {
 		return declared, true
 	}

@@ -25,7 +25,7 @@ const (
 	maxText      = 200  // bytes in each part of a message
 )
 
-// RuleLimit is a value of [Violation.Rule]. It means that the check would be too expensive.
+// RuleLimit is the value of [Violation.Rule] when checking the data against the schema would take too much work.
 const RuleLimit = "limit"
 
 // Schema is a compiled JSON Schema for the keys under a prefix. Its methods use key names without that prefix, such as "db/port" for
@@ -73,8 +73,8 @@ func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices
 func (s *Schema) CheckDelete(name string) *Violation {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)
-	// Refuse the deletion only if the schema is known to require the key. Users must be able to delete keys that are invalid or too
-	// costly to validate.
+	// Allow the deletion unless the schema is known to require the key. In particular, allow it if the key is invalid or the check has
+	// hit its work limit, because users must be able to remove such keys.
 	if len(path) == 0 || c.probe(path, &value{kind: absent}) == nil || c.exhausted() {
 		return nil
 	}

@@ -24,7 +24,7 @@ func (c *checker) selectorsOf(d Document) map[string]*value {
 		if !c.schema.selectors[name] {
 			continue
 		}
-		// Use only values that are clearly text. "1", for example, could also be a number.
+		// Skip a value that can be read as more than one type. For example, "1" could be a string or a number.
 		if readings := slices.Collect(c.readings(string(d.Keys[key].Value))); len(readings) == 1 {
 			selectors[dir] = cmp.Or(selectors[dir], &value{kind: someKeys, selects: true})
 			selectors[dir].add(name, readings[0])

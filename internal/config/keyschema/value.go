@@ -28,11 +28,11 @@ type value struct {
 	// asNumber is this value's text parsed as a number, or nil if the text is not a number.
 	asNumber *value
 	kind     kind
-	// notInteger is true if the number must not match the schema type "integer". Strict schemas set it for spellings such as 1e3 and
-	// 1.0, which applications cannot parse as integers.
+	// notInteger is true if the number must not match the schema type "integer". With [kv.Schema.Strict], this applies to numbers
+	// written like 1e3 or 1.0, which applications cannot parse as integers.
 	notInteger bool
-	// This flag marks an object that was reduced to its discriminator properties, such as {"kind": "postgres"}; see
-	// [checker.selectorsOf].
+	// The field selects is true for an object that holds only the properties that select an alternative in the schema. For example,
+	// {"kind": "postgres"} can select one branch of a "oneOf". See [checker.selectorsOf].
 	selects bool
 	// declared is true if this value is a field of an object, and the schema lists the field under "properties" or "required". It is
 	// set during validation.
@@ -46,7 +46,8 @@ type value struct {
 	byName                      map[string]*value
 	// This is the value in the form that the JSON Schema library uses, if it is known.
 	data any
-	// Reading the value uses up this many steps of the validation's work limit.
+	// cost is the number of steps that a validation is charged for reading this value. A validation may take only a limited number of
+	// steps.
 	cost int
 }
 

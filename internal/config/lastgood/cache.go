@@ -173,8 +173,10 @@ func sameReads(a, b []keymirror.Read) bool {
 	return maps.Equal(set(a), set(b))
 }
 
-// Fallback lets an application that has failed to start try the cached configuration. The callback must validate that configuration as
-// usual. Fallback returns nil on success, and normally the original error on failure.
+// Fallback passes the cached configuration to the callback, which must validate it. Call Fallback when the application has failed to
+// start with the error cause.
+//
+// If the cache cannot be used, Fallback returns cause, or the cluster's error if the cluster denies access to the keys.
 func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
 	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
 		return cause
@@ -220,8 +222,8 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	}
 	var cluster kv.ClusterID
 	if available && saved.Subject == c.options.Subject {
-		// Read all cached keys from the cluster, to test the application's read permission. The application may have read only some of
-		// them before it failed.
+		// Check that the application may still read all cached keys, by reading them from the cluster. Its failed attempt to start may
+		// have read only some of them.
 		if cluster, err = c.repeat(ctx, saved); err != nil && !retry.Temporary(c.Review(nil, err)) {
 			return nil, err
 		}

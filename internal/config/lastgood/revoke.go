@@ -19,8 +19,8 @@ type remote interface {
 	CredentialID() string
 }
 
-// unsavedDenial is a "permission denied" error that concerns no cached key. The cache is kept, and the error is handled like an invalid
-// configuration.
+// unsavedDenial is a "permission denied" error for a key that is not saved in the cache. It is handled like an invalid configuration,
+// and does not erase the cache.
 type unsavedDenial struct{ error }
 
 func (e unsavedDenial) Unwrap() error { return e.error }
@@ -80,7 +80,8 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	defer c.mu.Unlock()
 	saved, err := readFile(c.options.Path)
 	other := err == nil && cluster != 0 && saved.Cluster != 0 && cluster != saved.Cluster
-	// An answer from a different cluster says nothing about the cached keys. Keep the cache, and treat the answer as an outage.
+	// Report an outage if the response came from a different cluster than the cached keys did. Such a response is no reason to erase
+	// the cache.
 	if other && c.mismatch(saved, 0) == nil && (!empty || lacksSaved(s.Record(), saved.Record)) {
 		return kv.Errorf(kv.Unavailable, "%w: its cluster ID is %v, not %v", retry.ErrOtherCluster, cluster, saved.Cluster)
 	} else if !isDenial(result) {
@@ -136,8 +137,8 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether cached keys have disappeared from the cluster. Pass the reads that have just found no keys, and the cached
-// reads.
+// lacksSaved reports whether keys saved in the cache have disappeared from the cluster. It compares fresh range reads that found
+// nothing (empty) with the cached range reads (saved).
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

@@ -27,7 +27,7 @@ type Result struct {
 	Problem string
 	// Repeat makes the [Loop] load the configuration again, with a growing backoff.
 	Repeat bool
-	// Refresh, if not 0, is the time until the configuration is loaded again. Repeat takes precedence.
+	// Refresh, if not 0, is the time until the configuration is loaded again. It is ignored if [Result.Repeat] is true.
 	Refresh time.Duration
 	// New is true if the application gets a changed configuration, which starts a trial period; see [Loop.Settle]. Restart is true if
 	// the change requires a restart.
@@ -48,7 +48,8 @@ type Loop struct {
 	Settle time.Duration
 	// Ready checks the application at the end of the trial period.
 	Ready func(context.Context) error
-	// Good is called after Ready has succeeded. It receives the configuration, or nil if that has not changed.
+	// Good is called when the application has passed the [Loop.Ready] check. Its argument is the new configuration, or nil if the
+	// configuration has not changed.
 	Good func(*keymirror.Snapshot)
 	// OneAtATime delays a new configuration until the application has run with the current one for the duration [Loop.Settle]. A new
 	// configuration thus always replaces one that is known to work.
@@ -68,8 +69,8 @@ type Loop struct {
 	revision, unprovenRevision      kv.Revision  // revisions of the last keys that were read, and of unproven
 	cluster                         kv.ClusterID // of these revisions
 	prefixes, keys                  []string     // what the program is reported to read
-	// These fields list the keys that the application ignores because other keys take precedence. One is for the last good
-	// configuration, and one for the configuration on trial.
+	// overridden lists the keys of the last good configuration that have no effect, because other keys take precedence.
+	// unprovenOverridden is the same list for a new configuration that is not yet known to work.
 	overridden, unprovenOverridden []string
 }
 
@@ -141,7 +142,8 @@ func (l *Loop) Record(r Result) {
 	if r.Keys != nil {
 		l.noteCluster(r.Keys)
 	}
-	// Do not report a new revision to the cluster if this reload has only read the same configuration again.
+	// Update l.revision only on the first load or after a change. Reading the same configuration again must not look like a new
+	// revision.
 	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) {
 		denied := deniedState(r.Keys)
 		if r.Reason == "" || denied == 0 || denied != l.denied {
@@ -170,8 +172,8 @@ func (l *Loop) Record(r Result) {
 	if r.Reason == "" {
 		l.accepted = reads
 	} else {
-		// A failed reload may have stopped before reading all of the application's keys. So also report the keys of the last successful
-		// reload.
+		// Add the keys that the last successful reload has read. The current reload has failed, so it may have read only some of the
+		// keys that the application uses.
 		reads = slices.Concat(reads, l.accepted)
 	}
 	l.prefixes, l.keys = spansOf(reads)
@@ -205,8 +207,8 @@ func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	}
 }
 
-// deniedState returns 0 unless a read in s has failed with "permission denied". In that case, it returns a checksum of the readable
-// keys, to detect when they change.
+// deniedState returns 0 if no read in s was denied permission. Otherwise it returns a checksum of the keys that could be read, so that
+// the caller can tell when they change.
 func deniedState(s *keymirror.Snapshot) kv.Revision {
 	reads, sum := s.Record().Reads, kv.Revision(1)
 	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {
@@ -231,8 +233,8 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// AlsoReads tells the cluster that the application also uses the keys that were read through s. This lasts until the application
-// accepts its next configuration.
+// AlsoReads adds the keys that were read from s to the list of keys that the application uses, and reports the list to the cluster. The
+// next successful reload replaces the list.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.prefixes, l.keys = spansOf(l.accepted)

@@ -13,8 +13,8 @@ import (
 // constant matches a string literal in a template action, in the form in which the template parser prints the action.
 var constant = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|` + "`[^`]*`")
 
-// maxNamed limits how many of a template's string constants [Template.ReadNamed] tries to read as keys. This process reports all keys
-// that it reads to the cluster, and that report has a maximum size.
+// maxNamed is the maximum number of string constants in a template that [Template.ReadNamed] tries as key names. Each key that it reads
+// is listed in this process's status report, whose size is limited.
 const maxNamed = 100
 
 // ReadNamed guesses which keys the template needs, and reads them from s. It tries each string constant of the template as a key and as

@@ -51,7 +51,7 @@ type Template struct {
 
 	// This is the template's previous output.
 	last []byte
-	// The template function "timestamp" uses this time. It advances only when something else in the output changes.
+	// now is the time that the template function "timestamp" prints. Render updates it only when the rest of the output has changed.
 	now time.Time
 }
 
@@ -64,8 +64,8 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	// If the file mixes CRLF and LF, keep its line endings. Editors use one kind throughout, so a mix is intentional, as in a template
-	// with HTTP headers.
+	// Decode the file again with its line endings as saved, and use that text if it mixes CRLF and LF. Editors do not mix them, so a
+	// mix is intentional, as in a template with HTTP headers.
 	saved := textfile.DecodeCharacters(data)
 	if crlf := strings.Count(saved, "\r\n"); crlf > 0 && crlf < strings.Count(saved, "\n") {
 		text = saved

@@ -97,7 +97,8 @@ func estimateInstructions(re *syntax.Regexp) int {
 	case syntax.OpConcat:
 		return size
 	case syntax.OpRepeat:
-		// Go's parser limits the repeat count to 1,000, even for nested repetitions taken together.
+		// A repetition such as x{5} compiles to copies of x. The product cannot overflow, because Go's parser allows at most 1,000
+		// copies, even with nesting.
 		return (size + 1) * max(1, re.Min, re.Max)
 	}
 	return size + len(re.Sub) + 1

@@ -17,7 +17,8 @@ import (
 type Set struct {
 	mu      sync.Mutex
 	filters map[string]weak.Pointer[Filter]
-	// To limit memory, all filters together decode at most maxJSON bytes at a time.
+	// This semaphore limits the memory for decoding JSON values. Together, the watch filters of a Set decode at most maxJSON bytes at a
+	// time.
 	decoding *semaphore.Weighted
 }
 

@@ -52,9 +52,10 @@ func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.E
 	return out, nil
 }
 
-// effect reports whether ev makes its key start, stop or keep matching the filter. It returns 0 if the watch should omit ev.
+// effect returns how ev affects its key: the key starts, stops or keeps matching the watch's filter. It returns 0 if the watch should
+// omit ev.
 //
-// The last argument is the key's previous event in the same transaction, or nil.
+// The argument "earlier" is the key's previous event in the same transaction, or nil.
 func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
 	prev := ev.Prev
 	var before, compacted bool

@@ -30,10 +30,8 @@ type Copy interface {
 	Compare(k *kv.KeyValue) (exists, same bool)
 	// Apply applies events to the local copy. An error ends [Run], unless it is temporary or reports an unavailable revision.
 	//
-	// The last argument says where the events come from:
-	//   - false: a watch.
-	//   - true: a comparison of all stored keys with the copy. These batches set b.More and [kv.Event.Match]. An interrupted comparison
-	//     starts over.
+	// If listing is false, the events come from a watch. If it is true, Run is listing all keys in the store, and the events are their
+	// differences from the copy, with b.More and [kv.Event.Match] set. An interrupted listing starts over.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
 	// Listed is called each time [Run] has finished reading all keys. The local copy then equals the store at the revision rev.
 	Listed(rev kv.Revision) error
@@ -71,8 +69,8 @@ func Run(ctx context.Context, s Source, r Request, c Copy) error {
 		case f.Retrying != nil:
 			f.Retrying(err)
 		}
-		// Reread all keys before the next watch, unless the store was merely unavailable. This keeps the local copy up to date even if
-		// the server refuses every watch because of a limit.
+		// List all keys again after any error other than Unavailable, or if the local copy is incomplete. Repeated listing keeps the
+		// copy up to date even if the server rejects every watch because of a limit.
 		list = !f.complete || kv.CodeOf(err) != kv.Unavailable
 		if !f.pause.Wait(ctx) {
 			return nil
@@ -154,7 +152,8 @@ func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	if rev >= f.revision || f.Level != kv.Eventual {
 		return nil
 	}
-	// A lower revision is fine if the cluster was restored or recreated.
+	// The keys were read at a lower revision than the local copy has. Check whether the member merely lags behind, or the cluster was
+	// restored or recreated.
 	switch err := CheckRevision(ctx, f.source, f.Watch.Key, f.revision); {
 	case err == nil:
 		return errLagging

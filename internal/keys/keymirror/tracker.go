@@ -139,7 +139,8 @@ func (t *Tracker) Close() {
 	t.running.Wait()
 }
 
-// notifier is a function that implements [Copy] without storing any keys. It is called after each change.
+// notifier is a function that is called after each change of the watched keys. It implements the [Copy] interface, but keeps no copy of
+// the keys.
 type notifier func()
 
 func (notifier) Keys() iter.Seq[string]                   { return func(func(string) bool) {} }
@@ -152,8 +153,8 @@ func (n notifier) Apply(_ context.Context, b kv.WatchBatch, listing bool) error 
 	return nil
 }
 
-// concernsReader reports whether a watch event can change a configuration. Events of locks and queues cannot. Without this filter,
-// every lock or job would make all applications reload the prefix, save their cache and report to the cluster.
+// concernsReader reports whether ev matters to an application that reads its configuration from the watched keys. Events of locks and
+// queues do not: they would only make all applications reload an unchanged configuration.
 func concernsReader(ev kv.Event) bool {
 	after := &ev.KV
 	if ev.Type == kv.DeleteEvent && ev.Prev != nil {

@@ -75,8 +75,8 @@ type Pager struct {
 	origin Origin
 }
 
-// Next reads the next page of keys. A positive last argument limits the number of keys. In the result, Revision is the revision at
-// which the keys were read, and More is false on the last page.
+// Next reads the next page of keys. If most > 0, the page has at most that many keys. In the result, Revision is the revision at which
+// the keys were read, and More is false on the last page.
 func (p *Pager) Next(ctx context.Context, most int64) (kv.RangeResult, error) {
 	r := p.Rest
 	r.Limit, r.NoCount = cmp.Or(r.Limit, firstKeys), true
@@ -132,6 +132,6 @@ func nextLimit(page []kv.KeyValue) int64 {
 	for i := range page {
 		size += int64(len(page[i].Key)+len(page[i].Value)) + keyOverhead
 	}
-	// Aim for three quarters of MaxBytes, assuming that the average size of a key stays the same.
+	// Request as many keys as would fill 3/4 of MaxBytes, if they are as large on average as the keys of the previous page.
 	return max(1, min(n*(MaxBytes*3/4)/size, max(factor*n, firstKeys), maxKeys))
 }

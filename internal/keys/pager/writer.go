@@ -25,7 +25,8 @@ func NewWriter(s kv.KV) *Writer {
 
 // Txn executes one of the transactions that make up a large change.
 func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
-	// Concurrent calls wait here until the revision of the first write is known.
+	// Get the revision of the Writer's first write, or 0 if there was none yet. This blocks while another goroutine is making that
+	// write.
 	first := <-w.first
 	if first != 0 {
 		w.first <- first

@@ -14,8 +14,8 @@ import (
 // A suffix is used instead of a new field, because Concord 0.4.0 rejects or drops unknown fields.
 const overriddenSuffix = "\x00overridden"
 
-// maxOverriddenBytes limits the JSON size of the list of overridden keys that [MarkOverridden] returns. The list may fill half of an
-// application's status report ([kv.ConfigReader]).
+// maxOverriddenBytes limits the JSON size of the key list that [MarkOverridden] returns. It is half the size limit of the status report
+// ([kv.ConfigReader]) that contains the list.
 const maxOverriddenBytes = 8 << 10
 
 // MarkOverridden encodes the keys that an application ignores because other keys take precedence. The result goes into
@@ -23,7 +23,8 @@ const maxOverriddenBytes = 8 << 10
 func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	newestFirst := func(a, b kv.KeyValue) int { return cmp.Compare(b.ModRevision, a.ModRevision) }
 	size := 0
-	// Start with the most recently changed keys, in case not all fit. A deployment may be waiting for a report on them.
+	// Add the newest keys first, because the list may be cut off. A client that has just changed a key may be waiting to learn whether
+	// the application uses it.
 	for _, k := range slices.SortedStableFunc(slices.Values(keys), newestFirst) {
 		element := string(k.Key) + overriddenSuffix
 		encoded, _ := json.Marshal(element) // never fails for a string
@@ -36,8 +37,8 @@ func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	return marked
 }
 
-// Overridden returns the configuration keys that an application ignored because other keys took precedence. r describes how that
-// application read the configuration at r.Revision.
+// Overridden returns the configuration keys that an application ignored because other keys took precedence. It extracts them from r,
+// the application's report on the configuration that it read at r.Revision.
 func Overridden(r *kv.ConfigReader) map[string]bool {
 	keys := map[string]bool{}
 	for _, element := range r.Keys {

@@ -94,7 +94,8 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 // with an error.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
-		// If the application fails after rejecting a configuration, keep its status visible until it expires.
+		// Set Ended if the application fails after rejecting a configuration. The cluster then keeps showing the application's status
+		// until that status expires.
 		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })
 		r.stop()
 		r.running.Wait()

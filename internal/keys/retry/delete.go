@@ -7,10 +7,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DeleteCurrent executes the deletions unless someone writes the given key in the meantime. This keeps a delayed duplicate of the
-// request from deleting a newer value.
+// DeleteCurrent reads key, and then executes the deletions only if key has not been written since that read. This keeps a delayed
+// duplicate of the request from deleting a newer value.
 //
-// The protection needs permission to read the key. Without it, the deletions are unconditional.
+// If the caller has no permission to read key, the deletions are unconditional.
 func DeleteCurrent(ctx context.Context, s kv.KV, key []byte, deletions []kv.Op) (kv.TxnResult, error) {
 	t := kv.Txn{Success: deletions}
 	found, err := s.Range(ctx, kv.Range{Key: key, KeysOnly: true})

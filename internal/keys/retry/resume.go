@@ -8,8 +8,8 @@ import (
 
 type resumeKey struct{}
 
-// OnResume returns a context that makes a watch call check after each reconnect, before the watch continues. The check can detect that
-// the cluster was restored in the meantime. If it returns a permanent error, the watch ends.
+// OnResume returns a context that carries a check function. A watch with this context runs the check after each reconnect, for example
+// to detect that the cluster was restored from a backup. If the check returns a permanent error, the watch ends instead of resuming.
 func OnResume(ctx context.Context, check func(context.Context) error) context.Context {
 	return context.WithValue(ctx, resumeKey{}, check)
 }

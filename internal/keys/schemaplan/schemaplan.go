@@ -18,12 +18,13 @@ import (
 // Exempt is a set of keys that may be deleted even though their schema marks them as required.
 type Exempt map[string]bool
 
-// State reports whether any key k with key <= k < end exists after the planned writes.
+// State describes which keys exist after the planned writes. The function reports whether any key exists in the range [key, end).
 type State func(key, end []byte) (bool, error)
 
-// Check returns the schema violations that one batch of a bulk change would cause. The last argument is the state after all batches.
+// Check returns the schema violations that the writes would cause. The writes are one batch of a bulk change, and "planned" describes
+// the keys after all batches.
 //
-// It adds to e the keys whose deletion may bypass the schema; see [Exempt.Apply].
+// If a deletion is valid once all batches are done, Check adds its key to e instead of reporting it; see [Exempt.Apply].
 func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
 	schemas := schemasOf(s)
 	if schemas == nil {
@@ -46,10 +47,11 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				// If the key has no optional parent, it may still be deleted together with all keys under the schema's prefix.
+				// If the key is not in an optional subtree, treat the schema's whole prefix as optional: deleting all keys under it is
+				// allowed.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
-			// If the final state is valid without the deleted key, exempt the deletion instead of reporting it.
+			// Exempt the deletion of v.Key from schema checks if the planned final state is valid without this key.
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
 				return nil, err
 			}
@@ -61,8 +63,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether a key that the schema normally requires may be missing from this state. The last argument is the prefix
-// of an optional subtree, which may be missing as a whole.
+// doesWithout reports whether the state s is valid without a key that the schema requires. The argument "optional" is the prefix of a
+// subtree, such as "db/", that may be missing as a whole.
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)
@@ -70,14 +72,15 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 		return found
 	}
 	hasPrefix := func(prefix string) bool { return has(prefix, kv.Prefix([]byte(prefix))) }
-	// The key "db/port" is not needed if keys under "db/port/" take its place.
+	// A required key, such as "db/port", may be missing if keys under "db/port/" replace it.
 	ok = hasPrefix(required + "/")
 	for name := required; !ok && failure == nil && strings.LastIndexByte(name, '/') > 0; {
 		name = name[:strings.LastIndexByte(name, '/')]
 		if hasPrefix(name + "/") {
 			break
 		}
-		// A whole subtree, say "db/", is gone. That is valid if the subtree is optional, or if a single key "db" takes its place.
+		// No keys remain under name+"/". This is valid if that subtree is optional, or if it is replaced by a single key, as "db/" by
+		// "db".
 		ok = name+"/" == optional || has(name, []byte(name+"\x00"))
 	}
 	if failure != nil && kv.CodeOf(failure) == kv.PermissionDenied {
@@ -90,7 +93,7 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 func (e Exempt) Apply(writes []kv.Op) {
 	for i := range writes {
 		if op := &writes[i]; e[string(op.Key)] {
-			// Members do not check range deletions against schemas. So delete a range that contains only this key.
+			// Turn op into a range deletion that covers only op.Key, because members do not check range deletions against schemas.
 			op.End = append(bytes.Clone(op.Key), 0)
 		}
 	}

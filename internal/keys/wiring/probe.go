@@ -20,8 +20,8 @@ type Probe struct {
 
 type probeKey struct{}
 
-// probeTimeout limits how long sendProbe waits. A probe that the member does not recognize becomes a normal read, which blocks while
-// there is no leader.
+// probeTimeout limits the read request that sendProbe makes. The member may treat it as a normal read, which blocks while there is no
+// leader.
 const probeTimeout = time.Second
 
 // sendProbe uses a [Probe] to find the member behind a wrapped store, or returns nil. The second result is true if the wrappers pass
@@ -43,8 +43,8 @@ func ProbeOf(ctx context.Context) *Probe {
 	return p
 }
 
-// Respond registers the member m in the probe, and returns the response for the probe's read. It returns false if the key is not the
-// probe's key. The member must then do a normal read.
+// Respond records that the probe has reached the member m, and returns the result with which m must answer the read. If key differs
+// from p.key, ok is false and m must do a normal read instead.
 func (p *Probe) Respond(m Member, key []byte) (_ kv.RangeResult, ok bool) {
 	p.member.Store(&m)
 	echo := kv.KeyValue{Key: []byte(p.key), Value: []byte(p.key), Version: 1}

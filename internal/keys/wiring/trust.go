@@ -18,8 +18,8 @@ type Trust interface {
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
 	// CountLogins returns how many current JWT logins have matched each login rule, by rule name.
 	CountLogins() map[string]int
-	// Offboarded reports whether an [Offboarding] has revoked the named caller's JWT. An offboarding revokes all JWTs issued up to that
-	// moment; see [trust.Login.IssuedAt].
+	// Offboarded reports whether a JWT is revoked because the named caller's access was ended after the JWT was issued; see
+	// [Offboarding] and [trust.Login.IssuedAt].
 	Offboarded(name string, issuedAt int64) bool
 	// ExplainRules answers the permission query q for a caller that has logged in with a JWT. The first argument identifies the login
 	// rules that the JWT has matched; see [trust.Rule.Serial].
@@ -38,6 +38,7 @@ type Trust interface {
 	// Logins returns the current logins. The string argument is an optional filter: a login ID, or a name or email address as in
 	// [trust.Selects].
 	Logins(_ context.Context, who string) ([]trust.CurrentLogin, error)
-	// EndLogin ends the login whose token is identified by mark; see [kv.TokenID.Mark]. A caller needs no right to end its own login.
+	// EndLogin ends a login. The argument mark is the first 8 bytes of the hash of its token; see [kv.TokenID.Mark]. A caller needs no
+	// permission to end its own login.
 	EndLogin(_ context.Context, mark uint64) (trust.CurrentLogin, error)
 }

@@ -55,7 +55,8 @@ func NewHandle(owner kv.Store, source Source) Handle { return Handle{owner: owne
 
 func (h Handle) wiringHandle() Handle { return h }
 
-// offeredBy returns the member that provides the store, or nil if the store has no [Handle] of its own.
+// offeredBy returns the member that the store exposes through its embedded [Handle]. It returns nil if there is no Handle, or if the
+// Handle was created for another store.
 func offeredBy(store kv.Store) *Member {
 	holder, ok := store.(interface{ wiringHandle() Handle })
 	if !ok {
@@ -114,7 +115,7 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 
 // hiddenFields returns the names of the capabilities that are set in the first argument, but nil in the second.
 func hiddenFields(all, available kv.Capabilities) (names []string) {
-	// Leave these three capabilities out of the result, because clients notice no difference if they are missing.
+	// Never report Owner, CallbackWatcher and KeepAliveMany as hidden, because clients notice no difference if they are missing.
 	all.Owner = nil
 	all.CallbackWatcher = nil
 	all.KeepAliveMany = nil

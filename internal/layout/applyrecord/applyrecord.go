@@ -17,7 +17,8 @@ const Prefix = kv.ReservedPrefix + "apply/"
 // and Prefix+"a/b/".
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
-	// Add narrower prefixes for callers that may not read all of Prefix.
+	// Add a scope for each parent directory of the key. A caller without permission to read all of Prefix may still be allowed to read
+	// these.
 	for i := range len(key) {
 		if key[i] == '/' && len(scopes) < 8 {
 			scopes = append(scopes, Prefix+key[:i+1])
@@ -65,7 +66,7 @@ func Decode(k *kv.KeyValue) ([]Entry, error) {
 		return nil, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", k.Key, err)
 	}
 	for i, e := range stored.Keys {
-		// A stored 0 stands for the revision at which the list itself was written.
+		// In the stored JSON, a revision of 0 stands for k.ModRevision, the revision at which that JSON was written.
 		stored.Keys[i].Version = Version{Created: cmp.Or(e.Created, k.ModRevision), Changed: cmp.Or(e.Changed, k.ModRevision)}
 	}
 	return stored.Keys, nil

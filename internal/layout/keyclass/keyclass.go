@@ -28,8 +28,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	case inQueue(key, k):
 		return kv.ClassQueue
 	case strings.HasSuffix(key, lockkey.LastRun):
-		// Treat every key with this suffix as a lock key, even without a TTL. This matches the client libraries, which cannot see TTLs
-		// in watch events.
+		// 'concord lock --once-per' records its last run in this key. Classify it by its name alone, not by its TTL, to agree with the
+		// client libraries, which see no TTLs in watch events.
 		return kv.ClassLock
 	}
 	if _, ok := lockkey.Name(k.Key, k.Lease); ok {
@@ -38,8 +38,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	return ""
 }
 
-// OfChange returns which Concord feature, such as locks, owns a changed key. The arguments are the key before and after the change; one
-// can be nil. The result is "" if either one is an ordinary user key.
+// OfChange returns the class of a changed key, such as lock or queue. It returns "" if the key is an ordinary user key before or after
+// the change. One of the arguments can be nil.
 func OfChange(before, after *kv.KeyValue) kv.KeyClass {
 	if before != nil && Of(before) == "" {
 		return ""

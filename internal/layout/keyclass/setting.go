@@ -7,11 +7,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// IsSetting reports whether k is a configuration key below prefix. Lock keys, queue keys and Consul folders (keys that end in "/" and
-// have no value) are excluded. So are reserved keys, unless prefix starts with [kv.ReservedPrefix].
+// IsSetting reports whether k, a key below prefix, holds configuration. These keys do not:
+//   - lock keys and queue keys
+//   - Consul folders, which end in "/" and have no value
+//   - reserved keys, unless prefix starts with [kv.ReservedPrefix]
 //
-// Schemas and all configuration readers use this rule. The libraries in sdk/ reimplement it; test/testdata/settings.json tests all
-// versions.
+// Schemas and all configuration readers use this rule. The libraries in sdk/ reimplement it, and share the test cases in
+// test/testdata/settings.json.
 func IsSetting(prefix string, k *kv.KeyValue) bool {
 	isFolder := len(k.Value) == 0 && bytes.HasSuffix(k.Key, []byte("/"))
 	return !isFolder && (Of(k) == "" || strings.HasPrefix(prefix, kv.ReservedPrefix))

@@ -22,8 +22,8 @@ const (
 	Workers = "/workers/" // NAME/workers/lease-LEASE contains the entry that a proxy has claimed
 )
 
-// A job's key ends with TIME-ID-DELIVERIES, where ID is the job ID. Dashes and slashes are separators, so they must be escaped in the
-// ID. Workers of version 0.2.0 do not know this escaping, and treat the escaped text as the ID.
+// These replacers escape and unescape a job ID for use in a key, where dashes and slashes are separators. Queue workers of version
+// 0.2.0 do not unescape, so they treat the escaped text as the ID.
 var (
 	escapeID   = strings.NewReplacer("~", "~7E", "-", "~2D", "/", "~2F")
 	unescapeID = strings.NewReplacer("~7E", "~", "~2D", "-", "~2F", "/")

@@ -17,8 +17,8 @@ import (
 // the [Mode], followed by the document.
 const Prefix = kv.ReservedPrefix + "schemas/"
 
-// AuditNote is appended to the text of a schema change in the audit log. It tells users that the history of the keys also shows this
-// change.
+// AuditNote is appended to the audit log's description of a schema change. It points users to the history of key changes, which also
+// records the change because a schema is stored as a key.
 const AuditNote = "(see the history)"
 
 // Is reports whether key has the Prefix.
@@ -58,8 +58,11 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits checks the extra limits of a schema with the mode "strict". The number and size of its keys are limited, and
-// configuration keys must not expire. Pass all keys under the prefix, including those of locks and jobs.
+// CheckLimits checks the limits for a key prefix whose schema has the mode "strict":
+//   - The number and the total size of the keys are limited.
+//   - Configuration keys must not have a lease or TTL.
+//
+// The caller must pass all keys under the prefix, not only the configuration keys.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {

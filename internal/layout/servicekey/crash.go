@@ -46,7 +46,8 @@ func (c CrashValue) shortened() CrashValue {
 func (c CrashValue) Record(r Ref) kv.Txn {
 	value, _ := json.Marshal(c.shortened()) // never fails for a valid instance
 	return kv.Txn{
-		// Do nothing if the instance has already registered again, or if it is disabled and thus expected to stop.
+		// Record the crash only if neither key exists. InstanceKey means that the service instance has registered again. MaintenanceKey
+		// means that it was disabled, and thus expected to stop.
 		Compare: []kv.Compare{{Key: r.InstanceKey(), Target: kv.CompareCreate}, {Key: r.MaintenanceKey(), Target: kv.CompareCreate}},
 		Success: []kv.Op{{Kind: kv.OpPut, Key: r.CrashKey(), Value: value, TTL: CrashTTL}},
 	}

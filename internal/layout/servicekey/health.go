@@ -15,8 +15,8 @@ type HealthValue struct {
 	// Since is the time at which the check began to fail, in Unix milliseconds, or 0.
 	Since int64 `json:"since,omitempty"`
 
-	// Clients of Concord's first release ignore Disabled. For their sake, a disabled instance is also stored as "down", without a
-	// lease.
+	// Disabled is true if the service instance is disabled for maintenance. Clients of Concord's first release ignore this field, so
+	// such a value also has the State "down". It is stored without a lease.
 	Disabled bool `json:"disabled,omitempty"`
 	// CheckState holds the result of the health check while the service instance is disabled. It is empty if the instance has no health
 	// check.
@@ -126,8 +126,8 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 	return out
 }
 
-// maxProtective is the maximum size in bytes of a service registry value that may be written while the store is full; see
-// [ProtectivePuts]. It is enough for a crash record: the instance's registration (8 KiB), the crash reason and the program's output.
+// maxProtective is the size limit in bytes for the values of [ProtectivePuts], which even a full store accepts. It leaves room for the
+// crash report of a service instance: its registration (8 KiB), the reason and the program's output.
 const maxProtective = 16 << 10
 
 // ProtectivePuts returns the puts of t if they only update the state of service instances, such as their health. Otherwise it returns

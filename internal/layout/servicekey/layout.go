@@ -61,8 +61,8 @@ func (r Ref) InstanceKey() []byte { return []byte(Services + r.escaped()) }
 // HealthKey returns the key that stores the health state of the instance.
 func (r Ref) HealthKey() []byte { return append(r.InstanceKey(), healthSuffix...) }
 
-// RetainedKey returns the key for a saved copy of the service instance. The copy exists only during a mass failure, when most instances
-// of the service have failed at once.
+// RetainedKey returns the key for a copy of the instance's registration. When most instances of a service fail at once, these copies
+// keep them listed for clients.
 func (r Ref) RetainedKey() []byte { return append(r.InstanceKey(), retainedSuffix...) }
 
 // MaintenanceKey returns the key that marks a service instance as disabled. The key exists only while the instance is disabled.
@@ -117,6 +117,6 @@ func parseRef(text string) Ref {
 
 // unescape decodes an instance ID from a key, where "%2F" stands for a slash.
 func unescape(name, id string) Ref {
-	// Make an ID with a literal slash invalid. Otherwise the keys "a/b" and "a%2Fb" would name the same instance.
+	// Turn an unescaped slash into "%2f", which no valid ID contains. Otherwise the keys "a/b" and "a%2Fb" would decode to the same ID.
 	return Ref{name, strings.ReplaceAll(strings.ReplaceAll(id, "/", "%2f"), escapedSlash, "/")}
 }

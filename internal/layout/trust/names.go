@@ -69,9 +69,10 @@ func Selects(text, name string) bool {
 		(text == name || text == Account(name) || text == identity || strings.EqualFold(email, "<"+escape(text)+">"))
 }
 
-// IsExternal reports whether a caller has an external login. The name alone is not enough, because the name of a user can also
-// start with [NamePrefix]. Unlike an external login, a user has an auth revision.
+// IsExternal reports whether a caller has logged in through an external identity provider.
 func IsExternal(c *kv.Caller) bool {
+	// Check AuthRevision too, because the name of an ordinary user can also start with [NamePrefix]. For such a user, AuthRevision is
+	// not 0.
 	return c.AuthRevision == 0 && strings.HasPrefix(c.User, NamePrefix)
 }
 

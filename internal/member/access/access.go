@@ -98,8 +98,8 @@ func (a *Access) Authorize(ctx context.Context, r kv.Right) error {
 	return err
 }
 
-// CheckRight is like [Access.Authorize], but does not report errors to observers. The caller must
-// report them with [events.Events.End].
+// CheckRight returns an error if the client lacks the right r. Unlike [Access.Authorize], it does not pass the error to the member's
+// event observers. The calling code must do that with [events.Events.End].
 func (a *Access) CheckRight(ctx context.Context, r kv.Right) error {
 	if kv.CallerOf(ctx) == nil {
 		return nil

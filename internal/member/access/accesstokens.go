@@ -76,9 +76,10 @@ func (a *Access) checkRootRemains(ctx context.Context, id kv.TokenID) error {
 	return nil
 }
 
-// recordRevocation stores a marker that a permanent root token was revoked; see [revokedkey.Of].
+// recordRevocation writes a key that marks a permanent root token as revoked; see [revokedkey.Of].
 //
-// Call it before revoking the token, so that a crash cannot lose the marker. The marker has no effect while the token exists.
+// Call it before revoking the token, so that a crash cannot leave the revocation unrecorded. The key has no effect while the token
+// exists.
 func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	var permitted bool
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
@@ -100,7 +101,7 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	if err == nil || kv.CodeOf(err) == kv.Unavailable {
 		return err
 	}
-	// Only log the error, because a revocation must succeed even if the disk or the memory is full.
+	// Log the error instead of returning it. Revoking a token must be possible even if the disk or the memory is full.
 	a.host.Log.Warn("cannot record the revocation of a root token; remove the token from --root-token-file on all members",
 		"token", id, "error", err)
 	return ctx.Err()

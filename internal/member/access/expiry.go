@@ -21,8 +21,8 @@ func Expired(m *machine.Machine, mark uint64) bool {
 // clock differences would change the reported expiry at each request.
 const ignoredDowntime = 10 * time.Second
 
-// withRealExpiry corrects each token's Expires field to match its wall-clock deadline. The two drift apart during an outage, because
-// Expires uses a clock that stops while the cluster is down.
+// withRealExpiry corrects each token's Expires field to match the token's wall-clock deadline. After an outage Expires is too late,
+// because it is measured by a clock that stops while the cluster is down.
 func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.AccessToken {
 	for i := range tokens {
 		deadline := t.Deadline(tokens[i].ID.Mark())

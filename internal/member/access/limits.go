@@ -37,7 +37,7 @@ func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChang
 	return t, h, nil
 }
 
-// LeaseRules returns whether leases are protected. It is a linearizable read.
+// LeaseRules returns the cluster's setting that restricts who may revoke a lease without keys. It is a linearizable read.
 func (a *Access) LeaseRules(ctx context.Context) (kv.LeaseRules, error) {
 	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
 		return kv.LeaseRules{}, err

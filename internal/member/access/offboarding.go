@@ -79,8 +79,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
-	// Only the audit log can prove that a credential is old enough to keep. Do not trust an incomplete log: an attacker may have
-	// changed the credential and erased the record.
+	// Fail if a credential would stay valid because it looks old, but the audit log has a gap. An attacker may have changed the
+	// credential recently and erased the audit record.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),
@@ -111,7 +111,7 @@ var changingActions = map[string]string{
 // the second result says why.
 func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map[string]bool, gap string, err error) {
 	changed = map[string]bool{}
-	// Only the audit log has the wall-clock times of credential changes.
+	// Query the audit log, because nothing else records when a credential was changed.
 	q := kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Since: since, Limit: kv.MaxHistoryLimit}
 	for {
 		page, err := a.host.Records(ctx, q)

@@ -12,21 +12,19 @@ import (
 // A copy of a cluster has the cluster ID and the backup settings of the original. It would add its own changes to the backups of the
 // original, and delete those that have expired. Its schedule is therefore paused, as after a restore.
 
-// copyMarker is put in front of a backup schedule's Marker field to pause the backups of a cloned cluster. The pause ends when an
-// operator confirms the schedule, which overwrites Marker.
-//
-// The Paused field cannot be used for this, because no Raft command sets it.
+// copyMarker marks the backup schedule of a cloned cluster as paused, until an operator confirms the schedule. It is stored as a prefix
+// of the schedule's Marker field, because no Raft command can set the Paused field.
 const copyMarker = "copy."
 
 // schedule returns the backup schedule from this member's state.
 func (h *Host) schedule() kv.StoredBackupSchedule {
-	// Call IsNewCopy before reading the schedule. It turns false as soon as the pause is stored. In the other order, a pause stored
-	// between the two calls would be missed, and a cloned cluster would write backups.
+	// Call IsNewCopy before reading the backup schedule. If PauseCopy ran between the calls in the opposite order, the schedule would
+	// look unpaused and IsNewCopy would be false, so a cloned cluster would write backups.
 	isNewCopy := h.IsNewCopy()
 	s := h.Machine.BackupSchedule()
 	marker, isMarked := strings.CutPrefix(s.Marker, copyMarker)
 	s.Marker = marker
-	// A cloned cluster counts as paused from the start, even before PauseCopy has stored the pause.
+	// Treat the backups of a newly cloned cluster as paused, even before PauseCopy has marked its schedule.
 	s.Paused = s.Paused || isMarked || isNewCopy
 	return s
 }
@@ -55,7 +53,8 @@ func (h *Host) PauseCopy(ctx context.Context) error {
 	if storesPause(s) || !h.IsNewCopy() {
 		return nil
 	}
-	// If there is no stored schedule to pause, create one from this member's settings.
+	// An empty destination means that the cluster has no backup schedule. Create one from this member's settings, so that it can be
+	// marked as paused.
 	if s.Destination == "" {
 		removed := s.BackupSchedule // the retention and the encryption of a removed schedule still apply
 		s.BackupSchedule = *h.Report().Own
@@ -89,8 +88,8 @@ func (h *Host) checkRemoval() error {
 	if !isPausedCopy || own == nil || own.Destination == "" {
 		return nil
 	}
-	// Refuse to remove the schedule of a cloned cluster. The member would fall back to its local backup settings, which may point to
-	// the original cluster's backups.
+	// A cloned cluster must keep its paused backup schedule. Without it, this member would use its local backup settings, and might
+	// write to the original cluster's backup destination.
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
 		"this cluster is a copy, and would store backups in %s without its paused schedule; nothing was changed", own.Destination),
 		"first remove the setting backup-to from all members, or confirm the schedule if no other cluster uses this destination")

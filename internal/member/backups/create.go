@@ -36,7 +36,8 @@ func (h *Host) write(ctx context.Context, w io.Writer) error {
 	if err := h.DataBarrier(ctx, kv.Strong); err != nil {
 		return err
 	}
-	// Read the snapshot file through h.Snapshots. The alternative, Host.SendTo, could abort the backup when the disk is full.
+	// Build a backup source that reads the snapshot file directly from h.Snapshots. Do not use h itself as the source, because its
+	// SendTo method can abort the transfer when the disk is full.
 	source := struct {
 		*replica.Replica
 		*snapshot.Store

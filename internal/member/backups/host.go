@@ -98,7 +98,8 @@ func (h *Host) Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error) {
 
 // SendTo writes a snapshot file to w.
 func (h *Host) SendTo(index uint64, w io.Writer) error {
-	// A deleted file occupies disk space for as long as it is open. So abort if the snapshot gets deleted while the disk is full.
+	// snapshotReleaser aborts the transfer if the disk is full and the snapshot has been deleted. This closes the file, which would
+	// otherwise keep occupying disk space.
 	return h.Snapshots.SendTo(index, snapshotReleaser{host: h, index: index, w: w})
 }
 
@@ -118,8 +119,8 @@ func (r snapshotReleaser) Write(b []byte) (int, error) {
 
 // CheckSpace returns an error if the backup directory dir shares a disk with the member's data, and that disk is nearly full.
 func (h *Host) CheckSpace(dir string) error {
-	// Two directories count as being on the same disk if they have about the same free space. Comparing device numbers would not work,
-	// because each subvolume of a disk has its own.
+	// Two directories count as being on the same disk if their free space differs by at most maxDifference bytes. Comparing device
+	// numbers would not work, because each subvolume of a disk has its own number.
 	const maxDifference, margin = 16 << 20, 64 << 20
 	own := stats.DiskFree(h.Dir)
 	other := stats.DiskFree(dir)

@@ -23,7 +23,7 @@ var _ kv.BackupScheduler = (*Host)(nil)
 // SetScheduler sets the component that creates scheduled backups. The backup schedule can be changed only after this call.
 func (h *Host) SetScheduler(s Scheduler) { h.scheduler.Store(&s) }
 
-// AppliedSchedule returns the schedule in the local state, and a channel that is closed when it may have changed.
+// AppliedSchedule returns the backup schedule in this member's state machine. The channel is closed when the schedule may have changed.
 func (h *Host) AppliedSchedule() (kv.StoredBackupSchedule, <-chan struct{}) {
 	changed := h.Machine.ConfigChanged()
 	return h.schedule(), changed

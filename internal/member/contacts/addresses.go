@@ -86,9 +86,9 @@ type Addresses struct {
 	changed     chan struct{}            // closed and replaced after each change
 }
 
-// NewAddresses returns the address tracker of a member. The second argument counts how often the member has started.
+// NewAddresses returns the address tracker of a member. The argument "start" is the number of times that the member has started.
 //
-// Pass a non-nil network to follow changes of the host's IP addresses. The callback then receives the member's new addresses.
+// If network is not nil, the tracker follows changes of the host's IP addresses, and calls moved() with the member's new addresses.
 func NewAddresses(self kv.Member, start uint64, network *Network, moved func(peer, client []string)) *Addresses {
 	a := &Addresses{
 		configured: self, network: network, moved: moved, own: Announcement{Addrs: self.PeerAddrs, Start: start},
@@ -138,8 +138,8 @@ func (a *Addresses) Announced(id kv.MemberID) []string {
 	return a.announced[id].Addrs
 }
 
-// Listed returns the peer addresses from the newest member list that a peer has sent. It returns nil unless that list is newer than the
-// given applied Raft index. The caller must not change the result.
+// Listed returns the peer addresses from the newest member list that a peer has sent. It returns nil if the caller's applied index has
+// already reached the Raft index of that list. The caller must not change the result.
 func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -178,7 +178,8 @@ func (a *Addresses) learn(own, other *Card) {
 	known := other.Announced[own.Member]
 	isWrong := len(known.Addrs) > 0 && !slices.Equal(known.Addrs, a.own.Addrs)
 	if isWrong && !a.own.newerThan(known) {
-		// Peers keep the address with the highest version (Start, Change), so give the correct address a higher one.
+		// Give our own address a higher version than the wrong address that the peer knows, so that the peer replaces it. A version
+		// consists of the fields Start and Change.
 		a.own.Start = known.Start
 		a.own.Change = known.Change + 1
 		changed = true
@@ -201,7 +202,8 @@ func (a *Addresses) followMachine(members []kv.Member) {
 	replace := func(configured, current []string) (next []string) {
 		for _, addr := range configured {
 			old, err := netip.ParseAddrPort(addr)
-			// Host names and the addresses of a NAT or load balancer were never local IPs, so they stay unchanged.
+			// Check whether the address was an IP address of this host. A host name, or the address of a NAT or load balancer, must not
+			// be replaced.
 			wasLocal := err == nil && slices.Contains(a.local, old.Addr())
 			isLost := wasLocal && !slices.Contains(ips, old.Addr())
 			if isLost || slices.Contains(a.network.Provisional, old) {

@@ -74,7 +74,7 @@ type Host struct {
 	Copied func(name string, addrs []string)
 }
 
-// slowRounds * [Host.Interval] is the longest time between two calls of [Exchange.Round].
+// slowRounds is the longest time between two calls of [Exchange.Round], as a multiple of [Host.Interval].
 const slowRounds = 5
 
 // Exchange trades status messages ([Card]) with other members. All methods are safe for concurrent use.
@@ -250,8 +250,8 @@ func (e *Exchange) receive(other *Card) (otherHistory bool) {
 		h.Copied(other.Name, other.Address.Addrs)
 		return false
 	}
-	// The sender may be a second process that runs on a copy of a member's data. So ignore the sender's address while that member is
-	// still connected at a different address.
+	// Ignore the sender's address if a peer with the same member ID is still connected at another address. The sender may be a clone
+	// that runs on a copy of that peer's data directory.
 	for _, p := range h.Transport.Peers() {
 		if kv.MemberID(p.ID) == other.Member && p.Connected && !slices.Contains(other.Address.Addrs, p.Addr) {
 			other.Address = Announcement{}

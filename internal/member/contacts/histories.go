@@ -149,12 +149,12 @@ func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// The sender claims to be the member that ran the last disaster recovery, but does not know of that recovery. So it must be running
-	// on old data.
+	// Exclude the sender if the cluster was last recovered from the sender's own data. The sender does not know of that recovery, so it
+	// must be running on an old copy of its data.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
-	// A sender that is in the member list merely lags behind, so accept it.
+	// Exclude the sender unless it is in the member list. A listed member has just not learned of the disaster recovery yet.
 	return !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == s.Member })
 }
 
@@ -260,8 +260,8 @@ func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
 	if len(h.others) < count {
-		// Treat the rest of the conflicting cluster as abandoned. Otherwise, one of its members that never comes back would keep the
-		// conflict open forever.
+		// A peer has left the conflicting cluster to join ours, so assume that the operator has abandoned that cluster. Otherwise, a
+		// dead member of it would keep the conflict open forever.
 		h.abandon(time.Now())
 	}
 }
@@ -269,7 +269,8 @@ func (h *Histories) forget(addrs []string) {
 // abandon records an operator's decision, made at the given time, to give up the clusters that conflict with this one.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
-		// Abandon the peer unless it has reported a leader since the operator's decision. A cluster with a leader is still in use.
+		// Mark the peer as abandoned, unless it has reported a leader after the operator decided to give up its cluster. A leader shows
+		// that this cluster is still in use.
 		o.abandoned = o.abandoned || !o.led.After(decided)
 	}
 }
@@ -355,8 +356,8 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// Record whether the next start may resolve the conflict with the option Rejoin or Keep. An option that is already set does not
-	// count: it may be left over from an earlier start.
+	// If there is a conflict between clusters, allow the next start to discard this member's data (option Rejoin) or to keep it (option
+	// Keep). Do not allow an option that is already set now, because the operator may have forgotten to remove it.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

@@ -54,7 +54,7 @@ type Doctor struct {
 	Sampler
 	host   Host
 	server atomic.Pointer[wiring.Examinations]
-	// runs is true once Run has started. Before that, the Doctor must not connect to the ports of other members to test them.
+	// runs is true once [Doctor.Run] has started. Until then, diagnostic checks must not connect to other members.
 	runs atomic.Bool
 	// timerDelay is 0 unless the process lacks CPU time. It is then the longest recent delay of a timer, in nanoseconds; see
 	// [starvation].
@@ -193,7 +193,7 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 			seen = nil
 			return nil
 		}
-		// Request the reports only rarely while all members are healthy.
+		// While all members are healthy, ask them for their status reports less often.
 		wasHealthyRecently := len(seen) == 0 && time.Since(last) < wiring.Linger/2
 		if wasHealthyRecently && d.host.Reports.AllWork() {
 			return nil

@@ -151,8 +151,8 @@ func starvation(delays []time.Duration) time.Duration {
 			count++
 		}
 	}
-	// One long timer delay shows a lack of CPU time, and so do many short ones. Short delays add up, because a single disk write waits
-	// for the CPU several times.
+	// The process lacks CPU time if timers were often late, or once very late. Even short delays matter, because they add up: one disk
+	// write waits for the CPU several times.
 	if worst := slices.Max(delays); count >= minLate || worst >= paused {
 		return worst
 	}

@@ -44,8 +44,8 @@ type Record struct {
 	history history
 	names   map[string]string // of the members, by ID
 	changed bool
-	// These are the times of the first and of the latest call of [Record.lock]. The first is in Unix milliseconds. The latest includes
-	// a monotonic clock reading, to detect jumps of the wall clock.
+	// The field started is when this process first used the Record, in Unix milliseconds. The field checked is when it last checked for
+	// a jump of the wall clock, and must include a monotonic clock reading.
 	started int64
 	checked time.Time
 }
@@ -106,7 +106,7 @@ func appendBounded[T any](all []T, limit int, more ...T) []T {
 	return slices.Delete(all, 0, max(0, len(all)-limit))
 }
 
-// addEvent records an event. Pass true for a message that can repeat often.
+// addEvent records an event. If repeats is true, the message may occur often, and only a few recent copies of it are kept.
 func (r *Record) addEvent(message, details string, repeats bool) {
 	const recent, kept = 30, 5
 	now := r.lock()
@@ -120,7 +120,8 @@ func (r *Record) addEvent(message, details string, repeats bool) {
 			last = i
 		}
 	}
-	// Keep only a few repetitions, so that a flood of warnings cannot push out the event that shows their cause.
+	// If the message was recorded too often recently, delete its latest copy. A flood of warnings must not push the event that caused
+	// them out of the list.
 	if count >= kept {
 		events = slices.Delete(events, last, last+1)
 	}
@@ -149,7 +150,8 @@ func (r *Record) setCurrent(current []kv.Finding) {
 		}
 	}
 	for _, f := range current {
-		// Here, a nonzero f.Ended only means that the latest check did not see the problem. It still counts as ongoing.
+		// A problem lingers if the latest check no longer saw it, but it is still being reported. Such a problem is recorded as
+		// ongoing.
 		lingers := f.Ended != 0
 		f.Subject = shorten(f.Subject)
 		f.Problem = shorten(f.Problem)

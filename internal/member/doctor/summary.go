@@ -130,11 +130,12 @@ func mayCause(cause, effect kv.Finding) bool {
 
 // coincide reports whether one problem was present whenever another one occurred, and so could be its cause.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
-	// A problem that has ended must not hide one that is still going on.
+	// A problem that has ended does not count as the cause of one that is still going on.
 	if cause.Ended != 0 && effect.Ended == 0 {
 		return false
 	}
-	// Allow some time between a cause and its effect. A crash, for example, is reported only after the restart.
+	// A problem and its cause may be reported up to this many milliseconds apart. A crash, for example, is reported only after the
+	// restart.
 	tolerance := wiring.Linger.Milliseconds()
 	causes := slices.Clone(periods[problemOf(cause)])
 	if cause.Ended == 0 {

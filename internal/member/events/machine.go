@@ -21,8 +21,8 @@ type observedMachine struct {
 	replayed    bool // the entry replayUntil has been applied
 }
 
-// WrapMachine wraps a state machine so that observers learn of each applied log entry. Pass the replicated state that m modifies, and
-// the last index that was in the log at startup.
+// WrapMachine wraps the state machine m so that observers learn of each applied log entry. The argument "state" is the replicated state
+// that m modifies. replayUntil is the last index that was in the log at startup.
 func (e *Events) WrapMachine(member kv.MemberID, m replica.Machine, state *machine.Machine, replayUntil uint64) replica.Machine {
 	replayed := replayUntil <= uint64(state.Status().Applied)
 	e.raft.recovering = !replayed
@@ -180,8 +180,8 @@ func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte)
 	return ids
 }
 
-// appliedEntry contains the commands and results of an applied log entry. It also keeps the compact revision and the expiring leases
-// from just before that entry.
+// appliedEntry contains the commands and results of an applied log entry. Its fields "compacted" and "expiring" describe the state
+// before the entry was applied.
 type appliedEntry struct {
 	commands  [][]byte
 	results   []any

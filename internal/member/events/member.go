@@ -28,7 +28,7 @@ var roles = map[replica.Role]kv.Role{
 	replica.Candidate: kv.Candidate, replica.Leader: kv.LeaderRole, replica.Learner: kv.LearnerRole,
 }
 
-// RoleOf returns the role of package kv for a role of package replica.
+// RoleOf converts a [replica.Role] to the corresponding [kv.Role].
 func RoleOf(r replica.Role) kv.Role { return roles[r] }
 
 func (e *Events) role() string {

@@ -61,8 +61,8 @@ const (
 	// These times are multiples of checker.unit.
 	probeInterval = 2 // between two test writes
 	probeLimit    = 2 // after which a test write counts as stalled
-	// lossDelay is the minimum time that a member keeps running after its data directory was deleted. Its memory may hold the last copy
-	// of the data. The value is a multiple of checker.unit.
+	// lossDelay is the minimum time that a member keeps running after its data directory was deleted, because its memory may hold the
+	// last copy of the data. The unit is normally one election timeout; see checker.unit.
 	lossDelay = 5
 	minPause  = 20 // between two checks of all files
 

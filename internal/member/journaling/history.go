@@ -98,8 +98,8 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		return v, subject.CheckKeys(kv.ReadAccess, q.Key, q.End)
 	}
 	if permitted, err := subject.Prefixes(q.Own); err == nil {
-		// Tell the caller about missing history records only for key prefixes that it may access. A query for the caller's own changes
-		// (q.Own) needs write access.
+		// Report missing history records only for key prefixes that the caller may access. If it asks for its own changes (q.Own), only
+		// prefixes that it may write count.
 		v.Scope = func(prefix string) bool {
 			if !permitted(prefix) {
 				return false

@@ -30,7 +30,7 @@ func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.
 // silentPause is how long queries skip a member after it has failed to respond, so that they do not wait for it again.
 const silentPause = 10 * time.Second
 
-// isLocal reports whether the history records that this member lacks in the range g may still exist on other members.
+// isLocal reports whether the gap g in the history may be local to this member, so that other members may still have the records.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
 // nameHolders finds the members that have the history records which are missing here. For each missing range, it sets Holder and
@@ -66,8 +66,8 @@ func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, t
 	}
 }
 
-// revisionsOutside counts how many of this member's missing history revisions another member has. Pass one range that is missing here,
-// and all ranges that are missing there.
+// revisionsOutside counts the revisions in this member's history gap g that lie outside the gaps of another member. The other member
+// can supply these revisions.
 func revisionsOutside(g kv.HistoryGap, others []kv.HistoryGap) kv.Revision {
 	n := g.To - g.From + 1
 	for _, o := range others {

@@ -15,7 +15,7 @@ import (
 )
 
 type (
-	// Request asks another member for data from its journal, or for the state of that journal.
+	// Request asks another member for the contents or the status of its journal, the files that store the history of key changes.
 	Request struct {
 		Journal journalCall `json:"journal"`
 	}
@@ -166,8 +166,8 @@ const (
 	purgePoll = 25 * time.Millisecond
 )
 
-// awaitPurge waits for a limited time until all members have executed the purges that h lists. It returns the members that
-// have not done so in time.
+// awaitPurge waits for a limited time until all members have completed the requested purges, which erase old values from the change
+// history h. It returns the members that have not finished in time.
 func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Member {
 	wait := purgeWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -217,8 +217,8 @@ func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 }
 
 const (
-	// handoverWait limits how long RemoveMember waits for history records to be copied. These are the records that exist only on the
-	// member that is being removed.
+	// handoverWait limits how long RemoveMember waits for the remaining members to copy the history records that only the departing
+	// member has.
 	handoverWait = 3 * time.Second
 	handoverPoll = 100 * time.Millisecond
 	// handoverCallTimeout limits each request that AwaitHandover sends to a member. It is short, because a member that is being

@@ -57,7 +57,7 @@ type Host struct {
 	CallMember func(context.Context, kv.Member, Request) (*Response, error)
 }
 
-// Service runs the journal of a member, and implements [kv.History]. It is safe for concurrent use.
+// Service maintains a member's journal, the history of changes on disk, and implements [kv.History]. It is safe for concurrent use.
 type Service struct {
 	host    Host
 	machine *machine.Machine
@@ -91,7 +91,8 @@ func (s *Service) Close() error {
 // Stats returns the statistics of the journal.
 func (s *Service) Stats() kv.JournalStats { return s.journal.Stats() }
 
-// Wrap returns a state machine that behaves like m, and also keeps the journal in step with log replay and snapshots.
+// Wrap returns a state machine that behaves like m, but also maintains the journal (the change history on disk). It waits for the
+// journal during log replay, and syncs the journal with each snapshot.
 func (s *Service) Wrap(m replica.Machine) replica.Machine { return journaledMachine{Machine: m, s: s} }
 
 type journaledMachine struct {
@@ -99,8 +100,8 @@ type journaledMachine struct {
 	s *Service
 }
 
-// Apply applies a log entry. During the log replay at startup, it also waits for the journal to catch up. A replay produces journal
-// records faster than normal client traffic does.
+// Apply applies a log entry. During the log replay at startup, it also waits for the journal (the change history on disk) to catch up,
+// because entries then arrive faster than in normal operation.
 func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results []any) {
 	m.Machine.Apply(at, commands, results)
 	if at.Index <= m.s.replayEnd {
@@ -115,8 +116,8 @@ func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func(
 	writeState, release := m.Machine.Snapshot()
 	return func(w io.Writer) error {
 		err := writeState(w)
-		// Sync the journal, so that all its records up to the snapshot are on disk. After a crash, only newer records can be rebuilt
-		// from the Raft log.
+		// Sync the journal (the change history) to disk before the snapshot is complete. After a crash, the log is replayed only from
+		// the snapshot on, so earlier journal records could not be rebuilt.
 		m.s.journal.Sync()
 		return err
 	}, release
@@ -131,7 +132,7 @@ const (
 	journalVerify = time.Minute
 )
 
-// Write passes the events of the state machine to the journal.
+// Write records the state machine's changes in the journal (the change history on disk) until ctx ends.
 func (s *Service) Write(ctx context.Context) error {
 	var flush <-chan time.Time
 	delay := time.NewTimer(0)
@@ -263,15 +264,16 @@ func (s *Service) Limit() (size int64, tooLarge bool) {
 	return space.Budget, !fits
 }
 
-// maxRetainedForJournal limits the journal's write queue while the member is short of memory, in bytes. Compaction cannot free that
-// queue, so [Service.FreeMemory] has to.
+// maxRetainedForJournal is how many bytes of old values the queue of unwritten history records may retain while the member is short of
+// memory. Compaction cannot free these values; see [Service.FreeMemory].
 const maxRetainedForJournal = 16 << 20
 
 // FreeMemory discards history records that are still queued for the journal on disk. It does so only if they hold more than
 // maxRetainedForJournal bytes of memory.
 func (s *Service) FreeMemory() { s.feed.Shed(maxRetainedForJournal) }
 
-// FreeDisk shrinks the journal to its permitted size. Unlike [Service.Limit], it deletes records of any kind if necessary.
+// FreeDisk shrinks the change history on disk to its permitted size. It first calls [Service.Limit], which deletes only records of
+// frequent, automatic writes. If that is not enough, FreeDisk deletes other records too.
 func (s *Service) FreeDisk() {
 	if size, tooLarge := s.Limit(); tooLarge {
 		s.journal.Shrink(size, kv.SeriesMain|kv.SeriesAdmin)

@@ -15,7 +15,7 @@ import (
 
 // Service manages the cryptographic keys of a member. Its methods are called concurrently.
 type Service interface {
-	// Rotate executes the next step of a key rotation. The host has already checked that the caller has the role "root".
+	// Rotate executes the next step of a key rotation. [Host.Rotate] has already checked that the caller has the role "root".
 	Rotate(context.Context, kv.KeyRotation) (kv.KeyRotationResult, error)
 	// Serve responds to the request of another member.
 	Serve(ctx context.Context, request json.RawMessage) (any, error)
@@ -28,8 +28,9 @@ type Host struct {
 	ID      kv.MemberID
 	Machine *machine.Machine
 	Tokens  kv.AccessTokenStore
-	// Members returns the member list after a linearizable read. The next field, Caller, identifies the client of a request.
+	// Members returns the member list after a linearizable read.
 	Members func(context.Context) ([]kv.Member, error)
+	// Caller identifies the client of a request.
 	Caller  func(context.Context) *kv.Caller
 	Propose func(ctx context.Context, encode func([]byte) []byte) (any, error)
 	Audit   func(ctx context.Context, action, target, details string)

@@ -45,8 +45,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// The feature level cannot be lowered. But a request for level 3 or higher is not rejected as too low: applications written for
-	// Concord 0.3.0 request level 3 even in a newer cluster.
+	// Reject an attempt to lower the feature level, but only if the requested level is below 3. Applications written for Concord 0.3.0
+	// request level 3, and must not fail in a cluster with a higher level.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
@@ -81,8 +81,8 @@ func (a *Admin) change(level uint32) machine.SettingsChange {
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))
 	reaches3 := a.Machine.ClusterLevel() < machine.Level3 && level >= machine.Level3
 	odd := (voters - 1) | 1 // rounded down to an odd number
-	// From feature level 3 on, the autopilot demotes voters beyond its target number. Raise the target, so that the upgrade does not
-	// undo an operator's promotions.
+	// Raise the target number of voters if the cluster already has more. The autopilot would otherwise demote the extra voters once the
+	// cluster reaches feature level 3, although an operator has promoted them.
 	if reaches3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
 		c.Voters = &odd
 	}

@@ -117,8 +117,8 @@ func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.Memb
 	return err
 }
 
-// changeOnLeader executes a membership change, and forwards it to the leader if necessary. The callback says whether to try the change
-// locally first. ErrNoLeader guarantees that nothing was changed.
+// changeOnLeader executes a membership change on the leader. If tryHere returns true, it tries the change on this member before
+// forwarding it. If the error is ErrNoLeader, nothing was changed.
 func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.MemberChange, tryHere func() bool) error {
 	for {
 		if tryHere() {
@@ -161,8 +161,8 @@ func (ms *Membership) leaderAddr() string {
 	return ""
 }
 
-// errIncomplete means that a membership change is committed, but the old members may still be needed. The change is complete when a
-// majority of the new voters has saved its commit index on disk. Before that, these voters could restart with the old configuration.
+// errIncomplete means that a membership change is committed, but a majority of the new voters has not yet recorded that fact on disk.
+// These voters could restart with the old configuration, so the old members may still be needed.
 var errIncomplete = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrUnavailable,
 	Message: "the outcome is unknown: a majority of the new voters has not yet stored the change; " +
@@ -173,7 +173,8 @@ var errIncomplete = &kv.Error{
 // see [Membership.AwaitChanges].
 func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.MemberChange) error {
 	err := ms.changeAsLeader(ctx, 0, changes)
-	// Do not wait after an addition or a promotion, because the new voter may not be running yet.
+	// Check whether a change releases a member, as a removal or demotion does. Only then wait for the voters to store the change: after
+	// an addition or promotion, the new voter may not be running yet.
 	releasesMember := slices.ContainsFunc(changes, func(c machine.MemberChange) bool {
 		return c.Op != machine.AddMember && c.Op != machine.PromoteMember
 	})
@@ -185,8 +186,8 @@ func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.M
 }
 
 // AwaitChanges waits until all membership changes that this member has applied are complete. A change is complete when a majority of
-// the new voters has stored its commit on disk. Until then, restarted voters could return to the old configuration. They might then
-// need the vote of a removed member.
+// the new voters has recorded on disk that it is committed. Until then, a voter could restart with the old configuration and need the
+// vote of a removed member.
 func (ms *Membership) AwaitChanges(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()

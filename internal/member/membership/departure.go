@@ -61,8 +61,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 		case <-time.After(pause):
 		}
 	}
-	// A learner may have replaced this stopping member as a voter. If so, wait until it has copied this member's change history. (For a
-	// permanent removal, RemoveMember does the waiting.)
+	// A stopping member may have an heir: a learner that replaces it as a voter. Wait until the heir has copied this member's change
+	// history. If the member leaves for good, RemoveMember waits instead.
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
@@ -76,7 +76,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) departResponse {
 	s := ms.host.Replica.Status()
 	request := departRequest{Member: ms.host.ID}
-	// Count the members in the state machine, not in the Raft status s. That status omits a voter while it is being demoted.
+	// There is no need to ask the leader if this member reaches no majority, or is the only member. Take the member count from the
+	// state machine, because the Raft status omits a voter that is being demoted.
 	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 {
 		return departResponse{}
 	}
@@ -89,12 +90,12 @@ func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) depar
 		err = ms.host.Peers.Call(ctx, addr, request, &response)
 	}
 	if err != nil {
-		// The call to the leader may have failed only temporarily, for example during a leadership transfer. If a learner could replace
-		// this member as a voter, keep this member running and ask the leader again.
+		// Ask the leader again unless there is none, or it does not support the request. Other errors may be temporary, for example
+		// during a leadership transfer.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
-		// Retry briefly even if no learner could replace this member. The leader may be shutting down too, and its successor can tell
-		// whether this member is still needed.
+		// Waiting is worthwhile if a learner could replace this member as a voter. Without a learner, wait only until retryUntil: the
+		// leader may be shutting down too, and the next leader can tell whether this member is still needed.
 		isWorthWaiting := hasLearner || time.Now().Before(retryUntil)
 		return departResponse{Needed: canRetry && isWorthWaiting}
 	}

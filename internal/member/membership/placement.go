@@ -30,7 +30,7 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 			failure = err
 			retry = time.After(ms.host.ElectionTimeout)
 		case ms.host.NeverVote:
-			// The cluster's feature level is too low for the option NeverVote, so stop the member.
+			// The cluster does not support the option NeverVote yet. Return the error, which stops the member.
 			return err
 		case !warned:
 			warned = true
@@ -51,7 +51,8 @@ func (ms *Membership) isLevelTooLow(err error) bool {
 	if kv.CodeOf(err) != kv.FailedPrecondition {
 		return false
 	}
-	// A conflict with another cluster also causes FailedPrecondition. Return false for it, because it must not stop the member.
+	// Rule out a conflict with another cluster, which has the same error code as a level that is too low. Mistaking one for the other
+	// could make the caller stop the member.
 	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Conflict() == nil
 }
 
@@ -66,8 +67,8 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()
-	// Apply all committed entries first, because the local state can be outdated: the member may still be replaying its log, or the
-	// feature level may have risen while the member was stopped.
+	// Wait until all committed entries are applied, and check the member list again. The local state can be stale after a restart: the
+	// member may still be replaying its log, or may have missed an upgrade of the cluster.
 	if err := ms.host.Barrier(ctx, kv.Strong); err != nil || !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
 		return err
 	}
@@ -80,8 +81,9 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 	return err
 }
 
-// NewEntry prepares the new member m for the member list, as a learner. Below feature level 3, it clears m.Zone, and returns an error
-// if m.NeverVote is set.
+// NewEntry returns the member list entry for the new member m, which starts as a learner.
+//
+// Zone and NeverVote require a cluster at [machine.Level3]. In an older cluster, m.Zone is dropped and m.NeverVote is an error.
 func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 	m.Learner = true
 	if ms.host.Machine.ClusterLevel() < machine.Level3 {

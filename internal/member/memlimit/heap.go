@@ -46,8 +46,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	permanent := func() int64 {
 		// Subtract the memory that running requests have reserved.
 		if n := len(h.samples); n > 0 {
-			// Requests may use less memory than they have reserved, so live-temporary() can be too low. Use the previous sample as a
-			// lower bound.
+			// Do not let the subtraction take the result below the previous sample. temporary() is the memory that requests have
+			// reserved, which can be more than they really use.
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}
 		return max(live-temporary(), 0)

@@ -31,14 +31,14 @@ const (
 	// 1/reserveShare of the memory limit is kept free for two uses: objects that Go's garbage collector has not freed yet, and accepted
 	// writes that are not applied yet.
 	reserveShare = 8
-	// A member that has run out of memory accepts writes again once its memory use is well below [Monitor.Usable]. The required
-	// distance is 1/resumeShare of the memory limit.
+	// A member that has run out of memory resumes accepting writes when its memory use drops to [Monitor.Usable] minus 1/resumeShare of
+	// the memory limit.
 	resumeShare = 16
-	// When memory is scarce, old revisions may use at most 1/tightHistory of the memory limit. This keeps memory free for client
-	// connections. Freeing it only when they need it would be too slow.
+	// When memory is tight, old revisions may use at most 1/tightHistory of the memory limit. This leaves room for client connections
+	// in advance, because a compaction on demand would free memory too slowly.
 	tightHistory = 16
-	// Writes may briefly exceed [Monitor.Usable] by 1/collectShare of the memory limit. This margin applies while the member runs a
-	// garbage collection to see whether its memory is really full.
+	// Before a member decides that its memory is full, it collects garbage. During that collection, its memory use may exceed
+	// [Monitor.Usable] by 1/collectShare of the memory limit.
 	collectShare = 32
 	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per (memory limit / checkShare) written
 	// bytes.
@@ -97,8 +97,8 @@ type Monitor struct {
 	fullPeers  map[kv.MemberID]fullPeer // other members that are full
 }
 
-// New returns a Monitor for the given memory limit; 0 means no limit. The first callback measures the stored data, and the second all
-// other memory of the process (see [Heap]). All sizes are in bytes.
+// New returns a Monitor for the given memory limit; 0 means no limit. The Monitor calls state() for the size of the stored data, and
+// heap() for all other memory of the process (see [Heap]). All sizes are in bytes.
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]fullPeer{}}
 	m.maxState = math.MaxInt64
@@ -239,8 +239,8 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers guesses whether the other members have enough memory for a write of this size. It assumes that a small write fits unless a
-// peer is known to be out of memory.
+// FitsOthers guesses whether the other members have enough memory for a write of this size. It returns true if the write is small and
+// no member is known to be out of memory.
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -280,8 +280,8 @@ func (m *Monitor) Interval() time.Duration {
 	return min(max(time.Duration(free)*time.Second/maxFillRate, minInterval), maxInterval)
 }
 
-// MaxHistory returns how many bytes of old revisions may be kept: the configured limit, or less if memory is short. The second argument
-// is their current size.
+// MaxHistory returns how many bytes of old revisions may be kept: the configured limit, or less if memory is short. The argument
+// "current" is the number of bytes that old revisions use now.
 func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -355,7 +355,8 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	case m.limit > 0:
 		free := min(m.Usable()-m.used, m.maxState-m.state())
 		if size >= free {
-			// If even a small write does not fit, the member is probably out of memory. Note this for the next memory measurement.
+			// Remember that even a small write was rejected. The next call of Measure takes this as a sign that the member is out of
+			// memory.
 			if size <= m.limit/resumeShare && !upload {
 				m.rejected = true
 			}
@@ -366,9 +367,10 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow reports whether a write that [Monitor.Admit] has rejected may use reserve memory instead. Up to half of the reserve is
-// available; see reserveShare. Use Borrow for writes that help to free memory. For example, a queue worker must write a claim before it
-// can delete a job.
+// Borrow reports whether a write that [Monitor.Admit] has rejected may use the memory that is normally kept free (see reserveShare). Up
+// to half of that memory can be borrowed.
+//
+// Use Borrow for writes that help to free memory. For example, a queue worker must mark a job as taken before it can delete the job.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -379,8 +381,8 @@ func (m *Monitor) Borrow(size int64) bool {
 	return true
 }
 
-// FitsState reports whether the stored data, including old revisions, has room to grow by the given number of bytes. It ignores all
-// other memory use, so use it only for a limited number of small keys.
+// FitsState reports whether the stored data, including old revisions, can grow by size bytes. It ignores all other memory use, and can
+// thus return true while memory is full. Use it only for a limited number of small keys.
 func (m *Monitor) FitsState(size int64) bool { return m.limit == 0 || m.state()+size < m.ceiling() }
 
 // ceiling returns the memory use, in bytes, up to which [Monitor.Borrow] and [Monitor.FitsState] accept writes. It is 15/16 of the

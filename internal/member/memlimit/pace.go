@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// A key prefix with a quota may be written at a rate of (free memory / paceTime). This leaves time to free old values before the
-	// memory fills up, even if several members accept writes.
+	// paceTime sets the write rate limit of a key prefix that has a quota: rate = free memory / paceTime. This leaves time to compact
+	// old revisions before they fill the memory, even if several members accept writes.
 	paceTime = 10 * time.Second
 	// paceBurst sets the burst size of the write rate limit: burst = rate * paceBurst, such as 1 MB at 4 MB/s. Writes beyond the burst
 	// must wait. A write that would wait longer than maxPaceWait is rejected.
@@ -22,8 +22,8 @@ const (
 // paces limits the write rate of each key prefix that has a quota.
 type paces struct {
 	mu sync.Mutex
-	// For each prefix, this is when the accepted writes would be finished at the allowed rate. New writes wait if that is too far in
-	// the future.
+	// For each key prefix, this map holds the time until which earlier writes have used up the rate limit. A new write waits if that
+	// time is more than paceBurst away.
 	until map[string]time.Time
 }
 
@@ -54,8 +54,8 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	}
 }
 
-// reserve returns how long a write must wait to obey the rate limit of its key prefix. cost is the write's size divided by the
-// permitted rate. If the wait exceeds maxPaceWait, the write does not count towards the limit.
+// reserve charges a write to the rate limit of its key prefix, and returns how long the write must wait. The cost is the time that the
+// write takes at the permitted rate. A write that would wait longer than maxPaceWait is not charged.
 func (p *paces) reserve(prefix string, cost time.Duration) (wait time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -46,8 +46,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 	memory := rep.host.Memory.Condition()
 	caughtUp := lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
-	// A learner at its memory limit falls behind, because the voters keep accepting writes. Mark the condition as serious, so that
-	// its clients switch to other members.
+	// On a learner, report full memory or a full disk as a serious problem, so that clients switch to other members. The voters keep
+	// accepting writes, so the learner would fall behind.
 	if slices.Contains(s.Learners, uint64(rep.host.ID)) {
 		_, _, full := rep.host.Memory.Usage()
 		memory.Minor = !full
@@ -76,8 +76,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 // memoryUsage returns the memory limit and the memory use in bytes, and whether the member is out of memory.
 func (rep *Reporter) memoryUsage() (limit, used int64, full bool) {
 	limit, used, full = rep.host.Memory.Usage()
-	// A member that is paused for lack of memory counts as full. This can happen far below its limit, if the next data to load would
-	// not fit.
+	// Also report the memory as full if the replica has paused for lack of memory. It can pause far below the limit, if the data that
+	// it must load next would not fit.
 	return limit, used, full || rep.host.Replica.Paused()
 }
 

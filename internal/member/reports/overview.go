@@ -56,7 +56,7 @@ type memberStatus struct {
 	// Verdict. Only a leader sets Acknowledging and Verdict.
 	Acknowledging []kv.MemberID `json:"acknowledging,omitempty"`
 	Verdict       *verdict      `json:"verdict,omitempty"`
-	// Failures contains the errors with which other members have ended.
+	// Failures maps each other member that has stopped with an error to the text of that error.
 	Failures map[kv.MemberID]string `json:"failures,omitempty"`
 	// WithoutData lists the members that have lost their data: they have asked to join again with an empty data directory.
 	WithoutData []kv.MemberID `json:"without_data,omitempty"`
@@ -149,7 +149,8 @@ func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 		return kv.Overview{}, kv.ErrClosed
 	default:
 	}
-	// Wait for the current member list. Without a majority, use the local list, which can be old.
+	// Wait briefly for a linearizable read, which brings the local member list up to date. If the read fails, for example without a
+	// quorum, continue with a list that may be outdated.
 	wait := time.Second / 2
 	if rep.hearsLeader() {
 		wait = peercall.Unit(rep.host.ElectionTimeout) / 2

@@ -57,7 +57,7 @@ type Reporter struct {
 	failures    sync.Map // maps a member ID to a failure
 	emptyStarts sync.Map // maps the ID of a member whose data is lost to an emptyStart
 
-	// These fields are set by the server, or by the program that embeds the member.
+	// These fields supply data for the reports from outside the member. The API server or the embedding program sets them.
 	serverStats   atomic.Pointer[func() kv.ServerStats]
 	serverCallers atomic.Pointer[func() []kv.CallerUsage]
 	equalSettings atomic.Pointer[map[string]string]

@@ -107,7 +107,8 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 			return &e, nil, err
 		}
 	}
-	// An override skips only the validation of the data. New schemas must still be valid.
+	// Skip the validation of the data if the client has set [kv.Author.OverrideSchema]. New schemas must be valid even then, so they
+	// are checked above.
 	if override {
 		return &e, nil, nil
 	}
@@ -130,8 +131,8 @@ func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
 	}
-	// Require read permission even if the caller skips the validation of the stored values. Later writes would still reveal whether
-	// these values match the schema.
+	// Require read permission for the prefix, even if this request skips schema validation. The caller could still learn about the
+	// stored values by observing which later writes the schema rejects.
 	if err := authorizePrefix(view, s.Prefix); err != nil {
 		return fmt.Errorf("%w: a strict schema needs the permission to read the prefix %q", err, s.Prefix)
 	}

@@ -178,8 +178,8 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 	steps := []*kv.Schema{s}
 	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {
-		// Write the old schema to its key first, so that an undo can restore it. A schema that was set before feature level 4 has no
-		// key yet.
+		// Store the old schema as a key before storing the new one, so that an undo can restore it. Schemas set before feature level 4
+		// were not stored as keys.
 		steps = []*kv.Schema{&old.Schema, s}
 	}
 	for _, step := range steps {

@@ -12,12 +12,12 @@ const (
 	// that is waiting to deliver events, up to maxPause.
 	pausePerWatch = 25 * time.Microsecond
 	maxPause      = 25 * time.Millisecond
-	// minPause is a threshold: if the computed pause between two deliveries is shorter, the watch does not pause at all. This is the
-	// case while only a few watches are queued.
+	// minPause is the shortest pause that a watch makes between two deliveries of events. If the computed pause is shorter, as it is
+	// under low load, the watch does not pause at all.
 	minPause = time.Millisecond
 )
 
-// pace measures how often the keys that a watch observes change.
+// pace tracks how often a watch delivers events, to decide whether the watch is busy.
 type pace struct {
 	last time.Duration // time of the last delivery, since the creation of the Set
 	busy bool
@@ -37,7 +37,8 @@ func (q *queue) pause(w *Watch) bool {
 		if length < minPause {
 			return false
 		}
-		// All paused watches resume together, so that each event is encoded only once for all of them.
+		// Start one timer that ends the pause of all watches. They then deliver their events together, so each event is encoded only
+		// once.
 		time.AfterFunc(min(length, maxPause), q.resume)
 	}
 	q.paused = append(q.paused, w)

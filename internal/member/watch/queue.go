@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// queue contains the woken watches that wait for a goroutine. Each worker goroutine runs many watches, because a new
+// queue contains the watches that wait for a worker goroutine to deliver their events. Each worker serves many watches, because a new
 // goroutine per watch would spend 15 % of the CPU time on growing its stack.
 type queue struct {
 	mu      sync.Mutex
@@ -15,8 +15,8 @@ type queue struct {
 	paused  []*Watch // see [queue.pause]
 	// deferred contains the callbacks that [Watch.Defer] has scheduled to run later, oldest first.
 	deferred []deferredCall
-	// standby is true if a spare worker goroutine was started and has not taken a watch yet. A non-empty queue always has a spare
-	// worker. So a slow client that blocks one worker does not delay other watches.
+	// standby is true if a spare worker goroutine was started and has not begun to work yet. A non-empty queue always has such a
+	// worker, so that a slow client that blocks one worker does not delay other watches.
 	standby bool
 }
 
@@ -26,8 +26,8 @@ type deferredCall struct {
 	call func()
 }
 
-// maxDeferral limits how long [Watch.Defer] postpones a callback. At most this many waiting watches deliver their events before the
-// callback runs.
+// maxDeferral limits how long [Watch.Defer] postpones a callback. At most this many watches may deliver their pending events ahead of
+// the callback.
 const maxDeferral = 1024
 
 // maxIdleQueue limits the memory of an empty queue: its slice is released if it has a larger
@@ -97,7 +97,8 @@ func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if starting {
-		// The standby goroutine has started to work, so the queue may start another one.
+		// This goroutine was the spare (standby) worker, and now begins to work. Clear the flag, so that the queue can start a new
+		// spare worker.
 		q.standby = false
 	}
 	switch {

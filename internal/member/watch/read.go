@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// These constants limit how much a watch reads from the store at a time. They are low, so that no read keeps a view of the store open
-// for long.
+// These constants limit how many events and bytes a watch reads from the store at a time. They are low, so that each read finishes
+// quickly and releases its snapshot of the store.
 const (
 	maxReadEvents = 1024
 	maxReadBytes  = 1 << 20

@@ -151,7 +151,7 @@ func (s *Set) Stats() kv.WatchStats {
 	return out
 }
 
-// Parked returns the number of open watches, and how many of them have no goroutine. Tests use it.
+// Parked returns the number of open watches, and how many of them are parked: they are idle, and no goroutine runs them. Tests use it.
 func (s *Set) Parked() (open, idle int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

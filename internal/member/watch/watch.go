@@ -111,10 +111,10 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// Defer calls f after the other queued watches have run, so that their events can be sent together. At most maxDeferral watches run
-// first. f may block.
+// Defer calls f after the other watches that are waiting to deliver events have run, so that the events can be sent together. At most
+// maxDeferral watches run first. f may block.
 //
-// If no watch is queued, Defer returns false and never calls f.
+// If no watch is waiting, Defer returns false and never calls f.
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
 
 func (w *Watch) run() {
@@ -179,8 +179,8 @@ func (w *Watch) close() {
 	w.report(observe.WatchCancelled, 0, 0)
 }
 
-// register subscribes the watch to changes of its keys. It returns the current revision, and the oldest revision that can still be
-// read. Only changes after the current revision are sure to wake the watch.
+// register subscribes the watch to future changes of its keys. It returns the store's current revision and compaction revision. Changes
+// up to the current revision might not wake the watch.
 func (w *Watch) register() (rev, compacted kv.Revision) {
 	w.signals.replaced = w.set.state.Watch(&w.watcher, &w.req, w)
 	view := w.set.state.View()
@@ -211,7 +211,8 @@ func (w *Watch) checkRights() error {
 func (w *Watch) follow() error {
 	progress := false
 	for {
-		// Set the state before reading events, so that no event is missed. An event that arrives after this line wakes the watch again.
+		// Mark the watch as running before it reads events. An event that arrives during the read then wakes the watch again, and is
+		// not missed.
 		w.state.Store(running)
 		switch {
 		case w.ctx.Err() != nil:
@@ -246,10 +247,10 @@ func (w *Watch) follow() error {
 	}
 }
 
-// skipUnchanged moves w.next past the revisions that did not change the watched keys. An idle watch then survives if a snapshot drops
-// those revisions.
+// skipUnchanged moves w.next past the revisions that did not change the watched keys, so that the watch does not fail if a new snapshot
+// lacks them.
 //
-// Afterwards, the watch no longer knows which revisions affect it, so the caller must read all of them from w.next on.
+// It also clears the watch's list of undelivered revisions. The caller must therefore read every revision from w.next on.
 func (w *Watch) skipUnchanged() {
 	next := w.watcher.NotifiedRevision() + 1
 	undelivered, _ := w.watcher.TakeRevisions(nil)
@@ -275,11 +276,12 @@ func isClosed(c <-chan struct{}) bool {
 func (w *Watch) wait() (progress bool, err error) {
 	// A watch without a wake channel has no goroutine of its own. It returns errParked instead of blocking.
 	if w.wake == nil {
-		// Pause a busy watch, so that it delivers several revisions at once.
+		// If the watched keys change rapidly, pause the watch, so that its next response combines several revisions.
 		if w.pace.busy {
 			isPaused := w.set.woken.pause(w)
 			if isPaused {
-				// Do not set w.state to parked, or [Watch.Wake] would resume the paused watch too early.
+				// Release the goroutine, but leave w.state unchanged, so that [Watch.Wake] cannot resume the watch before its pause
+				// ends.
 				return false, errParked
 			}
 		}

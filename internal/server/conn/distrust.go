@@ -11,8 +11,8 @@ import (
 // is not reported.
 const retryTime = time.Second
 
-// distrust keeps 'concord doctor' from reporting an aborted TLS handshake if the client's retry succeeds. Browsers routinely abort and
-// retry when the user has accepted an untrusted certificate.
+// distrust tracks TLS handshakes that clients have aborted, so that 'concord doctor' reports them only if no retry succeeds. Browsers
+// routinely abort and retry when the user has accepted an untrusted certificate.
 type distrust struct {
 	mu      sync.Mutex
 	retries map[string]*bool // by IP address: whether a handshake has succeeded after the aborted one

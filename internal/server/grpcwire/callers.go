@@ -106,8 +106,8 @@ func (i *Parser) awaitMessage(ctx context.Context, n int64) (large bool) {
 		i.mu.Lock()
 		c := i.calls[stream]
 		if c == nil || c.complete || c.announced.count >= n {
-			// If message n+1 has already started, message n must have been small. Flow control would have stopped the client in the
-			// middle of a large one.
+			// Message n can be large only if it is the newest message that has started to arrive. Flow control stops the client in the
+			// middle of a large message, so no later one can start.
 			large = c != nil && c.large != nil && c.announced.count == n
 			i.mu.Unlock()
 			return large

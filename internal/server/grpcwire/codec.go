@@ -57,8 +57,8 @@ func newBoundedCodec(ops int) *boundedCodec {
 
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// Get the function that releases the response's reserved memory. Do so even for a small response, which may have been large before
-	// it was encoded.
+	// Get the function that releases the memory reserved for the response v. Do so even if the encoded data is small, because v itself
+	// may be large.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:

@@ -14,7 +14,8 @@ import (
 // These are the sizes of the HTTP/2 flow control windows. Setting them turns off gRPC's automatic window tuning, which sends a ping for
 // nearly every request.
 const (
-	// gRPC still enlarges a stream's window for a message that exceeds this size.
+	// StreamWindow is the flow control window of one stream. It does not limit the message size: gRPC enlarges the window for a larger
+	// message.
 	StreamWindow = limits.LargeMessage
 	ConnWindow   = 16 << 20
 )

@@ -16,10 +16,11 @@ import (
 // the sources that the comments in this package name.
 var testedVersions = []string{"1.85"}
 
-// Internals guards the code that depends on gRPC's internals. A program that embeds Concord may use a gRPC version that we have not
-// tested.
+// Internals tracks whether it is safe to rely on gRPC's implementation details. A program that embeds Concord may use a gRPC version
+// that we have not tested.
 type Internals struct {
-	// With an untested gRPC version, the server does not delay large requests, measure stream queues or batch responses.
+	// tested is true if Concord was tested with this version of gRPC. If it is false, the server turns off the features that need
+	// gRPC's internals: delaying large requests, measuring stream queues and batching responses.
 	tested bool
 	log    *slog.Logger
 	// noStreamID is set if reading an HTTP/2 stream ID from gRPC's unexported fields has failed. The memory of queued messages is then

@@ -46,7 +46,8 @@ func (i *Parser) Write(p []byte) (int, error) {
 // sendWindows sends the delayed WINDOW_UPDATE frames in i.windows. The caller holds i.writing.
 func (i *Parser) sendWindows() error {
 	if len(i.windows) == 0 || i.fromServer.headerRead > 0 || i.fromServer.payloadLeft > 0 {
-		// Do not insert frames while gRPC has written only a part of one of its own frames. Its next write continues that frame.
+		// There is nothing to send, or gRPC is in the middle of writing a frame. A WINDOW_UPDATE frame that was sent now would corrupt
+		// that frame.
 		return nil
 	}
 	_, err := i.send(i.windows)
@@ -54,8 +55,8 @@ func (i *Parser) sendWindows() error {
 	return err
 }
 
-// delayWindows pauses large client messages until there is memory for them. It returns the outgoing data without their HTTP/2
-// WINDOW_UPDATE frames, which are sent later.
+// delayWindows keeps a client from sending a large message until there is memory for it. To do so, it removes the message's HTTP/2
+// WINDOW_UPDATE frame from the outgoing data p, and returns the rest. The frame is sent later.
 func (i *Parser) delayWindows(p []byte) []byte {
 	var kept []byte
 	done := 0 // number of bytes of p that were examined and copied to kept
@@ -108,7 +109,8 @@ func (i *Parser) admitMessage(stream uint32, size int64, window []byte) bool {
 		i.setReservation(c, r)
 		return true
 	}
-	// Wait for memory in the background. Then send the WINDOW_UPDATE frame, which lets the client continue.
+	// There is no memory for the client's message yet, so wait for it in a goroutine. That goroutine then sends the HTTP/2
+	// WINDOW_UPDATE frame that lets the client send the rest.
 	ctx, cancel := context.WithCancel(context.Background())
 	m := c.large
 	m.cancel = cancel

@@ -78,7 +78,8 @@ func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit 
 	if !l.addresses.acquire(address, 0) {
 		// This client address has too many connections, so close some and try again.
 		closed := l.open.shedAtAddress(address, max(l.cfg.Connections/2, closeBatch))
-		// The closed connections still count until their goroutines end, so allow that many extra.
+		// Try again, with the address's limit raised by the number of connections just closed. They still count towards the limit until
+		// their goroutines end.
 		if !l.addresses.acquire(address, closed) {
 			return causeAddress, int64(l.cfg.Connections)
 		}

@@ -87,8 +87,7 @@ func acquire(count *atomic.Int64, limit int64) bool {
 	return true
 }
 
-// checkMemory returns an error if the connection c may not use more of the memory that all clients share. The error wraps the given
-// sentinel error.
+// checkMemory returns an error that wraps kind if the connection c may not use any more of the memory that all clients share.
 func (l *Limits) checkMemory(c *Account, kind *kv.Error) error {
 	if l.open.admit(c) {
 		return nil

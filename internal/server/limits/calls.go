@@ -52,9 +52,11 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
-		// Where possible, wait for the rate limit before reading the request, so that a large write holds no memory while it waits.
+		// Wait for the rate limit before decoding the request, so that a large write holds no memory while it waits. The exception is a
+		// Range from a caller whose token has its own rate limit.
 		if isRange && l.hasOwnRate(s) {
-			// The content of a Range request decides which of the token's rate limits applies, so decode it first.
+			// Apply the rate limit after decoding, because a Range that only counts a single key is limited separately from other
+			// reads.
 			decode = l.admitDecoded(ctx, s, decode)
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
 			return nil, etcdapi.StatusOf(err)
@@ -133,8 +135,8 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	}
 	stream = l.LimitQueues(stream)
 	ctx := etcdapi.WithParsedHeaders(stream.Context())
-	// Requests bypass the stream's rate limit, because each call is limited separately. Responses go through the wrapper that detects a
-	// client that stops reading.
+	// Receive on the original stream, which has no rate limit, because each call that it carries is limited separately. Send on the
+	// wrapped stream, which detects a client that stops reading.
 	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, s)
 }
 

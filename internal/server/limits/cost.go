@@ -29,7 +29,7 @@ const (
 // refused requests.
 type cost struct {
 	nanos, bytes atomic.Int64
-	// origins contains recent connections of the caller. The index is the connection ID modulo maxAddresses.
+	// origins records where a client's recent connections came from. It is indexed by the connection ID modulo maxAddresses.
 	origins  [maxAddresses]atomic.Pointer[gate.Origin]
 	lastSlow logTime
 
@@ -37,7 +37,8 @@ type cost struct {
 	refusals map[string]int64
 }
 
-// noteOrigin saves a request's client address for the usage statistics.
+// noteOrigin saves the client's address for the usage statistics. The argument is the number of requests that the client has sent so
+// far.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
 	// Update the client's address in the usage statistics only occasionally, to avoid an atomic write on every request.
@@ -104,7 +105,7 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 		Time: time.Now().UnixMilli(), Caller: s.name, Address: s.address(), Method: method, Millis: took.Milliseconds(), Bytes: bytes,
 	})
 	l.episodes.add("slow_requests", "", "", 0, func(e *episode) bool {
-		// This message for 'concord doctor' does not name the caller of the slow request, because another caller may have caused the load.
+		// Report only the number of slow requests, not who sent them. A different client may have caused the load that made them slow.
 		e.Problem = fmt.Sprintf("%d requests took more than %v", e.count, l.slowAfter)
 		e.Next = "'concord top --callers' shows who causes the load, and 'concord doctor --slow' the requests"
 		return e.count >= 5 && e.last.Sub(e.first) > l.slowAfter
@@ -144,8 +145,7 @@ func dataBytes(message any) (bytes int64) {
 	return bytes
 }
 
-// countDecoded wraps the function decode, so that the size of the keys and values in each decoded request is added to the caller's byte
-// count.
+// countDecoded wraps a function that decodes requests. The wrapper adds the size of each request's keys and values to c.bytes.
 func (c *cost) countDecoded(decode func(any) error) func(any) error {
 	return func(request any) error {
 		err := decode(request)

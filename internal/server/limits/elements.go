@@ -23,7 +23,7 @@ const (
 
 type elementCounter struct {
 	pool *Pool
-	// The field most limits the number of operations and conditions in one transaction. It is derived from the member's memory limit.
+	// most is the maximum number of operations and conditions in one transaction. It is derived from the member's memory limit.
 	most int64
 	// nested is true if the request can contain nested transactions. The number of operations is then estimated by counting all JSON
 	// objects and arrays, at any depth.

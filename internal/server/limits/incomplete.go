@@ -23,8 +23,9 @@ type incompleteLimit struct {
 	sources map[*Source]struct{} // all sources that have had incomplete messages
 }
 
-// minAge is added to the age of each partly received message. Clients are disconnected in order of bytes * age, so a huge new message
-// would otherwise be ignored. Keep it small, so that stalled clients go first.
+// minAge is added to the age of each partly received message. When memory is short, the client with the highest product of buffered
+// bytes and age is disconnected. Without minAge, that product would be 0 for a huge new message. Keep it small, so that stalled clients
+// go first.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {
@@ -160,8 +161,8 @@ func (l *incompleteLimit) newBody(from io.ReadCloser, closeSource func()) *count
 	return &countedBody{ReadCloser: from, source: Source{limit: l, closeSource: closeSource}}
 }
 
-// Read implements [io.Reader]. A message of at most SmallMessage bytes does not count towards the
-// limit for incomplete messages, because it is no larger than the buffers of the connection.
+// Read implements [io.Reader], and counts the bytes towards the memory limit for partly received messages. Messages of up to
+// SmallMessage bytes are exempt, because they are no larger than the connection's own buffers.
 func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)

@@ -33,8 +33,8 @@ const (
 	maxDelayedLogins = 1000
 )
 
-// loginLimiter counts failed logins per address and per user. callerEntry.value is the time of the
-// last failure, and callerEntry.extra is the number of failures.
+// loginLimiter counts failed logins per address and per user. Each entry of its tables stores the time of the last failure in the field
+// "value", and the number of failures in the field "extra".
 type loginLimiter struct {
 	epoch            time.Time
 	addresses, users *callerTable
@@ -65,8 +65,8 @@ func (l *loginLimiter) addFailure(t *callerTable, key uint64) {
 	p.extra++
 }
 
-// backOff returns how long logins are rejected or delayed after the given number of failures. The first few failures are free; after
-// that, the time doubles with each one.
+// backOff returns how long logins are rejected or delayed after the given count of failed logins. The duration is 0 while count < free.
+// From then on, it doubles with each failure, within the range [least, most].
 func backOff(count, free int64, least, most time.Duration) time.Duration {
 	over := count - free
 	if over < 0 {

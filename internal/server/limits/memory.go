@@ -51,7 +51,8 @@ func (l *Limits) limitClientMemory() bool {
 	}
 	budget := memory.Limit / resources.ClientMemoryDivisor
 	if !memory.Full {
-		// Let clients fill the memory up to 13/16 of the limit. This must stay below 7/8, where the member starts to reject writes.
+		// Raise the clients' budget so that the total memory use can reach 13/16 of the limit. This leaves a margin below 14/16, where
+		// the member starts to reject writes.
 		budget = max(budget, memory.Limit-memory.Limit*3/16-processMemory-l.opts.Cluster.Status().MemoryBytes)
 	}
 	if n := l.open.limitMemory(budget); n > 0 {

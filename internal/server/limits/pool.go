@@ -43,8 +43,8 @@ type Pool struct {
 	turns map[uint64]*turn
 }
 
-// The type turn is a queue of the calls from one client address that wait for memory. Only the first call in each queue competes for
-// the pool's memory.
+// A turn makes the calls from one client address take turns to request memory from the pool. Only the first call competes for memory;
+// the others wait behind it.
 type turn struct {
 	first *semaphore.Weighted
 	calls int // guarded by the mutex of the pool
@@ -86,7 +86,8 @@ func (r *Reservation) Transferred() { r.transferred.Store(true) }
 // shareOf returns how much of the pool a reservation of the given size takes.
 func (p *Pool) shareOf(size int64) int64 {
 	if left := p.largest.Load(); left > 0 && left < p.max {
-		// Memory is scarce. For example, if only half of the pool is really available, each reservation counts twice.
+		// Memory is scarce, so scale up the size. For example, if only half of the pool is really available, each reservation counts
+		// twice.
 		size = int64(float64(size) * float64(p.max) / float64(left))
 	}
 	return min(size, p.max)

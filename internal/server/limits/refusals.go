@@ -114,7 +114,8 @@ func (l *Limits) failedCall(c gate.Client, err error) {
 		return
 	}
 	cause := cmp.Or(wire.FromStatus(status.Convert(err)), err)
-	// Do not count rejections by a rate limit or for a suspended token here. They were counted when the request was rejected.
+	// Count the failure, unless its cause is a rate limit or a suspended token. Those two were already counted when the request was
+	// rejected.
 	if !errors.Is(cause, kv.ErrRateLimited) && !errors.Is(cause, kv.ErrTokenSuspended) {
 		l.Failed(c, cause)
 	}

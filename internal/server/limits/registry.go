@@ -57,8 +57,8 @@ type sender struct {
 	from  gate.Origin
 }
 
-// verifiedToken caches the result of verifying a token. It holds the owner's key in the callerRegistry, and the token's short ID
-// ([kv.TokenID.Mark]). The ID is 0 unless the token is an access token.
+// verifiedToken caches the result of verifying a token. The field key identifies the token's owner in the callerRegistry. The field
+// mark is the short ID of an access token ([kv.TokenID.Mark]), or 0 for other tokens.
 type verifiedToken struct{ key, mark uint64 }
 
 // callerRegistry tracks the clients that have recently sent requests to the server.

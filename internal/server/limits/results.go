@@ -10,9 +10,8 @@ import (
 )
 
 const (
-	// These constants are divisors of the member's memory limit:
-	//   - All read results together may use limit/resultShare.
-	//   - One oversized result may use the free memory plus limit/singleShare.
+	// These constants limit the memory for the results of reads. All results together may use 1/resultShare of the member's memory
+	// limit. As an exception, a single result may use all free memory plus 1/singleShare of the limit.
 	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
@@ -55,8 +54,8 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 	return m.reserve(ctx, bytes, true, "watch fewer keys, watch without previous values, or raise --memory-limit")
 }
 
-// reserve reserves memory for the result of a read. It returns an error if the result is too large for the member's memory limit. The
-// last argument is added to this error as advice for the client.
+// reserve reserves memory for the result of a read. If the result is too large for the member's memory limit, it returns an error with
+// the text "next", which tells the client what to do next.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.Results
 	size := bytes * resultCopies

@@ -169,8 +169,8 @@ type scarcity struct {
 	heavy map[uint64]int64
 }
 
-// newScarcity finds the callers that use much memory: at least half as much as the caller that uses the most. It returns nil if no
-// calls are in progress.
+// newScarcity returns the callers to restrict while memory is scarce: those that use at least half as much memory as the heaviest
+// caller. It returns nil if no calls are in progress.
 func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	if len(shares) == 0 {
 		return nil
@@ -184,22 +184,22 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether a connection may open another stream or watch. While memory is scarce, it refuses the connections that use the
-// most.
+// admit reports whether a connection may open another stream or watch. During a memory shortage, the connections that use the most
+// memory may not.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {
 		return true
 	}
 	if s := t.scarce.Load(); s != nil {
 		if largest, heavy := s.heavy[c.callerKey()]; heavy {
-			// Refuse only this client's largest connections. The small ones may belong to another application with the same
+			// Admit new streams on the client's smaller connections. They may belong to another application that shares the
 			// credentials.
 			return c.usage.bytes() < largest/2
 		}
 		return c.usage.bytes() < s.threshold
 	}
-	// The last run of limitMemory found enough free memory, but a fast client may have used up the budget since then. So also check the
-	// current memory use.
+	// Check the current memory use too. The last periodic check found no shortage, but clients may have used much more memory since
+	// then.
 	used := t.used.Load()
 	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
 }

@@ -30,8 +30,8 @@ type connTable struct {
 
 	// closing is the number of connections that were closed because of a limit, but still use memory.
 	closing atomic.Int64
-	// lastSearch is when shedAtAddress last searched in vain for connections to close, or nil if it never has. The next search is
-	// allowed only after searchPause.
+	// lastSearch is the last time that shedAtAddress found no connection to close, or nil. shedAtAddress does not search again until
+	// searchPause has passed.
 	lastSearch atomic.Pointer[time.Time]
 
 	mu   sync.Mutex
@@ -288,8 +288,8 @@ func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
 	}
 	budget := t.budget.Load()
 	if s := t.scarce.Load(); s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+bytes < s.threshold {
-		// A caller that uses little memory may exceed the shared budget slightly. limitMemory later frees the excess by closing
-		// connections of the caller that uses the most.
+		// Raise the memory budget slightly for a client that uses little memory. To get back within the budget, limitMemory later
+		// closes connections of the client that uses the most.
 		budget += budget / 16
 	}
 	if t.used.Add(bytes) > budget && budget > 0 {

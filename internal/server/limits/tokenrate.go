@@ -67,7 +67,8 @@ func classOfHTTP(r *http.Request) class {
 			return leaseClass
 		}
 	case "watch":
-		// A watch with the URL parameter "initial" also reads the existing keys, so the rate limit for reads and writes applies to it.
+		// Apply the rate limit for watches unless the parameter "initial" asks for the existing keys too. Such a watch counts as a
+		// read.
 		if q := r.URL.Query(); !q.Has("initial") || q.Get("initial") == "false" {
 			return watchClass
 		}

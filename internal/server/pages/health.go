@@ -223,7 +223,7 @@ func installChecks(routes *router.Router, path string, checks []check, alone ...
 		}))
 	}))
 	for _, c := range checks {
-		// For the path that runs only this health check, prefer the variant with the same name in the list "alone".
+		// A health check can behave differently when it is requested alone, as in /readyz/NAME. Use that variant if there is one.
 		if i := slices.IndexFunc(alone, func(other check) bool { return other.name == c.name }); i >= 0 {
 			c = alone[i]
 		}

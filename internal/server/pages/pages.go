@@ -42,7 +42,7 @@ func AddIndex(routes *router.Router, withConsole bool) {
 }
 
 // addConsole registers the HTTP handlers for the web console and for the path "/". At "/", browsers are redirected to the console, and
-// other clients are served by index.
+// other requests go to the given index handler.
 func addConsole(add func(pattern string, h http.HandlerFunc), index http.HandlerFunc) {
 	add(console.Path, console.Handler())
 	add(strings.TrimSuffix(console.Path, "/"), console.Redirect)

@@ -212,7 +212,8 @@ type startingListener struct {
 	kept keepOpen
 }
 
-// keepOpen wraps a listener. Closing the wrapper leaves the underlying listener open, so that the regular server can take it over.
+// keepOpen wraps a listener. Closing the wrapper leaves the listener open, so that another server can use it once the member has
+// started.
 type keepOpen struct {
 	net.Listener
 	setDeadline func(time.Time) error

@@ -63,7 +63,7 @@ func withAuthor(r *http.Request) context.Context {
 // client identifies the sender of r, so that the sender's limits can be applied. For a cross-site browser request, it ignores the
 // cookie and the certificate. A foreign web page could otherwise use up the user's limits.
 func (p *Router) client(r *http.Request) gate.Client {
-	// Ignore the cookie in a login request, so that a user can replace a cookie that contains a suspended token.
+	// Ignore the cookie of a login request. A user must be able to log in again even if the token in the old cookie has been suspended.
 	if r.URL.Path == wire.LogIn.Path {
 		return gate.Client{Credentials: headerCredentials(r), Origin: httpOrigin(r)}
 	}

@@ -65,7 +65,8 @@ func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x50
 			next = append(next, candidates[at])
 		}
 	}
-	// Keep trusting the CA that has signed the member's certificate. Keep all newer CAs too, because the member may not know them yet.
+	// Keep trusting trusted[signer], the CA that signed the member's certificate, and the newer CAs after it. The member may not have
+	// learned of the newer ones yet.
 	return withoutDuplicates(append(next, trusted[signer:]...))
 }
 

@@ -155,8 +155,8 @@ func (s *Source) reload() *credentials {
 	}
 	loaded, err := s.files.load(s.log)
 	if err != nil {
-		// Invalid files are read again only after they have changed. After a read error, for
-		// example because too many files are open, the next handshake tries again.
+		// Remember the versions of invalid files, so that they are not loaded again until they change. Do not do this after a read
+		// error, which may be temporary.
 		if readErr := (*fs.PathError)(nil); !errors.As(err, &readErr) {
 			s.versions = versions
 		}

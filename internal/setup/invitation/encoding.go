@@ -35,8 +35,8 @@ type format struct {
 
 // These are the prefixes of join tokens and login codes.
 //
-// A join token is stored among the access tokens, but must never work as one. So keep kv.TokenPrefix at the start of both: it makes
-// members reject them as malformed access tokens.
+// Both must start with kv.TokenPrefix, so that a member rejects them as malformed if a client sends them as access tokens. This matters
+// because join tokens are stored together with the real access tokens.
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"

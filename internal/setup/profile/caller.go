@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Caller records the command-line flags that override the credentials of a profile. It contains no secret.
+// Caller describes the identity with which a command calls the cluster: a saved profile, and the flags that override the profile's
+// credentials. It contains no secret.
 type Caller struct {
 	// Profile is the path of the profile.
 	Profile string `json:"profile"`

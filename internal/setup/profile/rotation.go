@@ -34,8 +34,9 @@ type Replacement struct {
 	Authorities string `json:"authorities"`
 	// Token is the machine's new root token. It is empty until the token is registered in the cluster.
 	Token string `json:"token,omitempty"`
-	// Replaces lists the hashes of the credentials to replace in client profiles. For the old and current CAs, it has hashes of their
-	// public keys. For the old root tokens, it has their SHA-256 hashes.
+	// Replaces identifies the credentials to replace in client profiles:
+	//   - the old and current CAs, by the hashes of their public keys
+	//   - the old root tokens, by their SHA-256 hashes
 	Replaces []string `json:"replaces"`
 }
 

@@ -212,8 +212,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// Name the receivers of the keys in the error, so that the operator can exclude them from the rotation. The sender is
-			// unlikely to be at fault, because it has just responded.
+			// Blame the members that should have received the new keys, so that the operator can exclude them from the key rotation.
+			// The member that was asked to send the keys has just responded, so it is unlikely to be at fault.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))
@@ -240,9 +240,9 @@ func checkStrangers(members []participant, tokens []kv.AccessToken) error {
 		"block a stolen machine in the firewall, and remove it again; stop any other machine, and let it join with a new join token")
 }
 
-// share sends a key rotation's new cluster secret and CA to the members that lack them. The version identifies the rotation.
+// share sends the new cluster secret and CA of the key rotation v to the members that lack them.
 //
-// Only members in the local member list receive them; a request cannot add recipients.
+// The recipients come from this member's own member list, so a requester cannot have the secrets sent anywhere else.
 func (s *service) share(ctx context.Context, v version, skip []string) error {
 	stored, err := s.Files.load()
 	if err != nil {

@@ -21,7 +21,8 @@ type Config struct {
 	Cluster, Name string
 	// Files manages the member's cryptographic keys. It is nil if the member cannot rotate them.
 	Files *Files
-	// These fields apply if Files is nil. They say why the keys cannot be rotated, and where they are stored.
+	// These fields are used only if Files is nil. Refusal says why the member cannot rotate its keys. SecretFile and AuthorityDir are
+	// the paths of the cluster secret and the certificate authority.
 	Refusal, SecretFile, AuthorityDir string
 	// Certificate returns the TLS certificate chain that the member presents to clients. The field is nil if the member has no
 	// certificate authority.

@@ -59,10 +59,10 @@ type decision struct {
 	step kv.KeyRotationStep
 	// version identifies the newest key rotation that any member knows.
 	version version
-	// This flag makes the step start a new key rotation instead of continuing the current one.
+	// The field create is true if a new key rotation must be started, and false if the current one continues.
 	create bool
 	now    bool // the rotation that the step creates or continues has no transition period
-	// These fields say which members must advance in the key rotation, and to which phase.
+	// targets lists the members that must advance in the key rotation. The field "to" is the phase that they must reach.
 	targets []participant
 	to      phase
 	revoke  []kv.AccessToken
@@ -100,8 +100,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old join tokens before retiring the old CA. Retiring it ends an emergency rotation's ban on joins, so a stolen token
-	// must be invalid by then.
+	// Revoke the old join tokens before the old CA is retired. An emergency key rotation refuses new members only until then, so a
+	// stolen token could be used afterwards.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {
@@ -137,8 +137,8 @@ func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
 	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool { return machine == "" || t.MachineName() != machine })
 }
 
-// strangers returns the members that have no root token. Removing a member revokes that token, so these may be removed members that
-// have rejoined with the cluster secret.
+// strangers returns the names of the members whose machine has no root token. They are suspect because removing a member revokes its
+// token: they may have been removed, and then have rejoined with the cluster secret.
 func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
 	seen := map[string]int{}
 	for _, p := range members {

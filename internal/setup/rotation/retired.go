@@ -79,10 +79,11 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	return nil
 }
 
-// replaceOldTokens repeats the token changes of the last key rotation. This is needed after a recovery from older data, which brings
-// revoked tokens back.
+// replaceOldTokens revokes old access tokens again, and restores this member's current root token. This is needed if the cluster was
+// recovered from data that predates the last key rotation.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
-	// This member's current root token must not be revoked, although keys.Replaced lists it along with the old ones.
+	// Get the ID of this member's current root token, so that it is not mistaken for an old token and revoked. The list keys.Replaced
+	// contains both.
 	current, invalid := kv.ParseSecretToken(keys.Token)
 	if keys.Phase != checked || invalid != nil {
 		return nil

@@ -43,14 +43,14 @@ type version struct {
 	// Secret and Authority are the IDs of the new keys.
 	Secret    string `json:"secret"`
 	Authority string `json:"authority"`
-	// Recipients contains the sorted IDs of the members to which the new cluster secret and certificate authority were sent; see
-	// [recipients].
+	// Recipients lists the members that were sent the new cluster secret and certificate authority, as sorted, comma-separated IDs.
 	Recipients string `json:"recipients,omitempty"`
 }
 
 // compare orders key rotations from oldest to newest.
 func (v version) compare(o version) int {
-	// Rotations that were started concurrently can have the same number. An emergency rotation wins such a tie.
+	// Two key rotations that were started concurrently can have the same Number. If only one of them is an emergency rotation (Now), it
+	// counts as the newer one.
 	if v.Number == o.Number && v.Now != o.Now {
 		if v.Now {
 			return 1

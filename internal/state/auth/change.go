@@ -247,8 +247,8 @@ func validRange(p *kv.Permission) bool {
 // grant adds a permission to a list that is sorted by key, or updates the permission with the same range.
 func grant(list []kv.Permission, p kv.Permission) []kv.Permission {
 	at, _ := slices.BinarySearchFunc(list, p.Key, func(q kv.Permission, key []byte) int { return bytes.Compare(q.Key, key) })
-	// Check only the first permission with this start key, like etcd's RoleGrantPermission (server/auth/store.go). The same range can
-	// thus be listed twice, and both entries then apply.
+	// Update the permission if it is already in the list. Like etcd's RoleGrantPermission (server/auth/store.go), look only at the
+	// first entry with the same start key. If this misses a later match, the range is listed twice, and both entries apply.
 	if at < len(list) && sameRange(&list[at], &p) {
 		list[at].Access = p.Access
 		return list

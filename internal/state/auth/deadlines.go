@@ -91,7 +91,7 @@ const maxExpired = 1000
 func (t *Tables) ExpiredTokens() []ExpiredToken { return t.expired }
 
 // Expiring returns the remaining milliseconds of each token that expires soon, by token name. Pass the current time on the cluster's
-// internal clock and on the wall clock.
+// replicated clock and on the wall clock.
 func (t *Tables) Expiring(now kv.Time, wall int64) map[string]int64 {
 	all := map[string]int64{}
 	const maxNotice = 14 * 24 * 3600 * 1000

@@ -101,8 +101,8 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 	case l.Renews && !t.canRenew(old, l.Name, wall):
 		return kv.ErrInvalidAuthToken
 	case old == nil && logins.Len() >= MaxLoginTokens:
-		// The login table is full, so evict the login that expires first. logins.Put could also evict one, but it scans all user names,
-		// and there can be one per Kubernetes pod.
+		// The login table is full, so evict the login that expires first. Leaving the eviction to logins.Put would be slow: it scans
+		// all user names, and each Kubernetes pod can have its own name.
 		first, _ := logins.byDeadline.Min()
 		logins.Delete(first.ID)
 	}

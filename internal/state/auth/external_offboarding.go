@@ -33,8 +33,7 @@ func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	return slices.ContainsFunc(t.cutoffs, func(c cutoff) bool { return issuedAt <= c.time && c.identity == identity })
 }
 
-// LogOut deletes all logins of a [trust.Identity]. It returns new tables that refuse every JWT that has been issued
-// for this identity up to now.
+// LogOut deletes all logins of a [trust.Identity]. It returns a copy of t that refuses every JWT issued for this identity so far.
 func (t *Tables) LogOut(logins *LoginTokens, identity string, by *Subject, wall int64) (*Tables, error) {
 	own := logins.of(identity)
 	if !by.IsRoot() && slices.ContainsFunc(own, t.loginIsRoot) {
@@ -98,7 +97,8 @@ func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	return found
 }
 
-// trustSteps returns the part of an offboarding plan that concerns JWT issuers, their rules and external identities; see [Step].
+// trustSteps plans the steps for revoking someone's access through JWTs. The steps cover trusted issuers, login rules and external
+// identities; see [Step].
 func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	for _, i := range t.issuers {
 		s := o.step(who, i.lineage.with(issuerPrefix+i.Name), Step{Action: KeepCredential})

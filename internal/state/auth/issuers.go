@@ -153,7 +153,8 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 // acceptsSameJWTs reports whether two JWT issuers are duplicates of each other.
 func (i *issuer) acceptsSameJWTs(other *issuer) bool {
 	sameClaims := i.URL == other.URL && i.Audience == other.Audience
-	// An empty KeysURL means the Kubernetes API server, so two empty URLs also refer to the same keys.
+	// The issuers have the same signing keys if their key URLs or the keys themselves are equal. This also holds for empty URLs, which
+	// stand for the Kubernetes API server.
 	sameKeys := i.KeysURL == other.KeysURL || i.Keys == other.Keys
 	return sameClaims && sameKeys && i.Browser == other.Browser
 }
@@ -206,7 +207,8 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		next.Serial = t.nextNumber()
 	}
 	if sameCallers {
-		// The login rule keeps its list of creators. Add the caller to that list only if this change grants an additional role.
+		// Check whether the update adds a role to the login rule. Only then is the caller recorded as an additional creator of the
+		// rule.
 		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
 		if !addsRole {
 			next.lineage = nil

@@ -124,8 +124,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	if a.lineage != nil {
 		return
 	}
-	// When a machine joins the cluster, its root token inherits the join token's list of creators. The join token is already deleted,
-	// so copy the list from the temporary token that reserves the machine's name.
+	// If this is the root token of a machine that joins the cluster, give it the same creators as the join token. The join token is
+	// already deleted, so copy them from the temporary token that reserves the machine's name.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage

@@ -29,8 +29,8 @@ type LoginToken struct {
 	ID       kv.TokenID
 	User     string
 	Revision uint64 // auth revision at which the password was checked
-	// TTL is the lifetime of the token after each renewal, in milliseconds of cluster time.
-	// The token is valid before Deadline.
+	// TTL is the lifetime of the token after each renewal, and Deadline is when the token expires. Both are in milliseconds on the
+	// cluster's replicated clock.
 	TTL, Deadline kv.Time
 	// WallDeadline is the wall-clock time at which the token expires, or 0; see [Tables.Deadline].
 	WallDeadline int64
@@ -45,8 +45,8 @@ type LoginTokens struct {
 	// tokens of the cluster's own users.
 	External *LoginTokens
 
-	// byMark contains all tokens, sorted by the first eight bytes of their IDs. IDs are
-	// SHA-256 hashes of random tokens, so these bytes are unique in practice.
+	// byMark contains all tokens, sorted by mark. A mark is the first eight bytes of a token's ID. Marks are unique in practice,
+	// because IDs are SHA-256 hashes of random tokens.
 	byMark *btree.Map[uint64, *LoginToken]
 	// byDeadline and byUser contain all tokens, sorted by deadline and by (user, deadline). These
 	// indexes and countByUser are nil in the result of Copy.

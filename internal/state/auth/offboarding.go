@@ -29,7 +29,7 @@ type Step struct {
 	Token                kv.TokenID
 	// Root is true if the credential has the role root.
 	Root bool
-	// Old is true if the credential is kept because of its age, or the age of the credential that has created it; see
+	// Old is true if the credential stays valid because it, or one of its creators, has not changed recently; see
 	// [Offboarding.Changed].
 	Old bool
 	// EndsCaller is true if this step deletes the login rule that the caller has logged in with. The caller would be logged out before
@@ -53,9 +53,10 @@ type Offboarding struct {
 	Logins *LoginTokens
 	// Identities lists the JWT identities of the person or machine that loses access (Offboarding.Who); see [Tables.Identities].
 	Identities []string
-	// Changed, if not nil, limits the revocation to recently created or modified credentials and JWT issuers. It contains their names.
+	// Changed contains the names of recently created or modified credentials and JWT issuers. If it is not nil, unchanged credentials
+	// stay valid.
 	//
-	// This limit does not protect machines' root tokens, join tokens, or the person's own credentials.
+	// The credentials of [Offboarding.Who], machines' root tokens and join tokens can be revoked even if they are unchanged.
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
@@ -88,9 +89,10 @@ func (t *Tables) lineageEntries(name string) []string {
 	return []string{userPrefix + name, tokenPrefix + name, machinePrefix + name}
 }
 
-// PlanOffboarding plans how to lock out the person or machine o.Who, but changes nothing. It returns one step per credential. The plan
-// covers all credentials that o.Who owns or has created, even through other credentials. It also covers credentials whose creator is
-// unknown.
+// PlanOffboarding plans how to lock out the person or machine o.Who, but changes nothing. It returns one step for each credential that:
+//   - belongs to o.Who,
+//   - was created by o.Who, directly or indirectly, or
+//   - has an unknown creator.
 func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	who, find := t.lineageEntries(o.Who), t.tokenFinder()
 	o.redirected = t.redirected(o.Changed)
@@ -151,8 +153,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// Never exempt a host's root token or a join token for being old. Hosts store their tokens in plain text, so even an old one
-		// may have been stolen recently.
+		// A machine's root token or a join token can be revoked regardless of its age. Machines store their tokens in plain text, so
+		// even an old one may have been stolen recently.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
@@ -165,8 +167,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	return old
 }
 
-// redirected returns the JWT issuers that an attacker may have tampered with, and their login rules. Every issuer in
-// [Offboarding.Changed] is suspect, even a deleted one.
+// redirected returns the names of the recently changed or deleted JWT issuers, and of their login rules; see [Offboarding.Changed]. An
+// attacker may have redirected these issuers to other signing keys.
 func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	names := map[string]bool{}
 	for name := range changed { // the order has no effect
@@ -202,11 +204,11 @@ func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides what happens to one credential when a person loses access. For a credential unrelated to that person, the returned
-// Action is empty.
+// step decides what happens to one credential when a person loses access. The returned Action is empty if the credential is unrelated
+// to that person.
 //
-// The first argument lists the person's names. The second lists the credential's chain of creators, and ends with the credential
-// itself.
+// The parameter "who" lists the person's names. The lineage l shows who created whom, and ends with the credential itself, as in
+// ["user:alice", "token:ci"].
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -223,8 +225,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine):
-				// Keep a credential that was created through the token of a current cluster member. The person who loses access has
-				// only invited that member, and does not own its credentials.
+				// Keep the credential, because it was created with the token of a current cluster member. The person being locked out
+				// added that member to the cluster, but does not own its credentials.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:

@@ -69,7 +69,7 @@ func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	if !existsAsRoot || old.machine != "" {
 		return t.CreateAccessToken(n)
 	}
-	// The root token already exists, but belongs to no host yet. Assign it to this one.
+	// The root token already exists, but belongs to no machine yet. Assign it to n.Machine.
 	changed := *old
 	changed.machine = n.Machine
 	return t.replaceAccessToken(old, &changed), nil

@@ -11,19 +11,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Ending contains the arguments of [Tables.End], which cleans up the credentials and permissions of a restored backup. End removes
-// those that have expired or were revoked since the backup.
+// Ending contains the arguments of [Tables.End]. They determine which credentials and permissions it removes from a restored backup.
 type Ending struct {
 	// Later is a version of the users, roles and tokens that is newer than the backup, or nil. If it is set, [Tables.End] removes all
 	// access that this newer version no longer grants.
 	Later *Tables
-	// Time is what the cluster's internal clock showed when the backup was made.
+	// Time is what the cluster's replicated clock showed when the backup was made.
 	Time kv.Time
 	// Now is the wall-clock time of the restore, in milliseconds.
 	Now int64
-	// If Machines is true, [Tables.End] removes all join tokens, and the root tokens of the cluster's machines.
+	// Machines makes [Tables.End] remove the tokens of the machines that ran the old cluster: their root tokens, and all join tokens.
 	Machines bool
-	// Except contains tokens that [Tables.End] keeps even if Machines is true. It can be nil.
+	// Except contains the join tokens and root tokens to exempt from the removal that [Ending.Machines] requests. It can be nil.
 	Except *Tables
 }
 
@@ -43,8 +42,8 @@ func (e *Ended) add(root bool, format string, args ...any) {
 	}
 }
 
-// End removes the access that has expired or was revoked since the backup t was made. It returns the corrected tables and a list of the
-// changes.
+// End ends the credentials and permissions that have expired or were revoked since t was backed up. It returns the corrected tables and
+// a list of the changes.
 //
 // It never grants anything, and can remove even the last root credential.
 func (t *Tables) End(e Ending) (*Tables, Ended) {
@@ -119,8 +118,8 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 			ended.add(old.grants.root, "user %q: removed", u.name)
 			continue
 		}
-		// If the password has changed since the backup, disable it, because neither password is safe: the old one was withdrawn, and
-		// an attacker may have set the new one.
+		// Disable the password if it has changed since the backup. The old password must stay invalid, and the new one may have been
+		// set by an attacker.
 		passwordChanged := l.credentialsRevision != u.credentialsRevision || l.hash != u.hash
 		if passwordChanged && u.hash != "" {
 			u.hash = ""
@@ -169,15 +168,16 @@ func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	})
 }
 
-// commonWith merges a JWT issuer from a backup with a newer version of that issuer. It returns nil if their settings conflict.
+// commonWith returns the later version of the JWT issuer i, with only the scopes that both versions have in common. It returns nil if
+// the issuer was removed, or if its other settings have changed.
 func (i *issuer) commonWith(later *issuer) *issuer {
 	if later == nil {
 		return nil
 	}
 	common := *later // without the keys that the issuer has withdrawn
 	common.Scopes = i.Scopes
-	// If the settings differ, trust neither version. An operator may have withdrawn the old one, or an attacker may have written the
-	// new one.
+	// Drop the JWT issuer if its settings have changed since the backup. The old settings may have been withdrawn on purpose, and the
+	// new ones may come from an attacker.
 	if !common.SameAs(i.Issuer) {
 		return nil
 	}
@@ -187,14 +187,15 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks lists the credentials and permissions that exist in the given newer tables, but not in t. Pass the current time in Unix
-// milliseconds.
+// Lacks compares t with a later version of the auth tables. It returns one line of text for each credential or permission that t lacks.
+// Pass the current time in Unix milliseconds.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
 		name, deadline := cmp.Or(token.Name, token.ID.String()), later.Deadline(token.ID.Mark())
 		switch own := t.findAccessToken(token.ID); {
-		// Ignore expired tokens. Ignore the tokens of machines too, because a machine gets a new one when it joins.
+		// Ignore expired tokens. Also ignore the tokens of the cluster's machines, because each machine gets a new token when it
+		// joins.
 		case belongsToMachine(&token), deadline != 0 && deadline <= now:
 		case own == nil:
 			add("token", name, "missing")
@@ -239,14 +240,14 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen imports roles, credentials and JWT issuers from a former cluster into a copy of t, and lists what it has added. It skips
-// anything that exists in t, or in one of the tables passed as "seen".
+// WithUnseen returns a copy of t with the unseen roles, credentials and JWT issuers of a former cluster added, and a list of the
+// additions. An item is unseen if neither t nor any of the tables in the last argument has it.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
 	seen = append(slices.Clone(seen), t)
-	// Import a role or credential only if none of the tables in "seen" has it. Otherwise, it either still exists or may have been
-	// deleted on purpose.
+	// unseen reports whether a role or credential is absent from all the "seen" tables. Only such items are imported: the others still
+	// exist, or may have been deleted on purpose.
 	unseen := func(has func(*Tables) bool) bool { return !slices.ContainsFunc(seen, has) }
 	note := func(kind, name string) { added = append(added, fmt.Sprintf("%s %q", kind, name)) }
 	existing := func(roles []string) []string {

@@ -45,8 +45,8 @@ type Credentials struct {
 	Mark     uint64
 }
 
-// TokenSubject returns the permissions of a client that has sent a login token or an access token. Pass the login token that c.Mark
-// identifies, or nil if there is none.
+// TokenSubject returns the permissions of a client that has sent a login token or an access token. The token argument is the stored
+// login token with the short ID c.Mark, or nil if there is none.
 func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Subject {
 	s := t.Subject(c.Name, c.Revision)
 	if s.tables == nil {

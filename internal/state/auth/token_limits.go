@@ -61,7 +61,7 @@ func (t *Tables) LimitAccessToken(by *Subject, id kv.TokenID, limits kv.TokenLim
 	return t.replaceAccessToken(old, &changed), nil
 }
 
-// AppendTokenLimits appends the limits of all access tokens that have some.
+// AppendTokenLimits appends the encoded limits of the access tokens to dst. It skips tokens without limits. The format is:
 //
 //	limits = (index-of-token rate watches leases suspended)…
 func (t *Tables) AppendTokenLimits(dst []byte) []byte {

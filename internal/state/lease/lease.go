@@ -21,7 +21,7 @@ type Lease struct {
 	ID kv.LeaseID
 	// TTL is the granted duration in milliseconds.
 	TTL int64
-	// Deadline is the cluster time at which the lease expires.
+	// Deadline is the time at which the lease expires, according to the cluster's replicated clock.
 	Deadline kv.Time
 	// Generation counts the renewals.
 	Generation uint64

@@ -8,8 +8,8 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// pageBytes is the size above which a page, a memory block of the sorted set, is split. Each page is searched linearly; 2 KiB hold
-// about 50 entries.
+// pageBytes is the size above which a page of a [set] is split in two. A page of this size holds about 50 entries, which are searched
+// linearly.
 const pageBytes = 2 << 10
 
 // set is an ordered set of byte strings. It is a tree of pages, and each page packs many strings

@@ -15,7 +15,8 @@ import (
 // errMalformed is wrapped by every error of [Read].
 var errMalformed = errors.New("malformed lease table")
 
-// maxEntryBytes limits one entry in a lease snapshot: a lease ID or time (8 bytes) plus a key.
+// maxEntryBytes is the maximum size of an entry in a snapshot of the lease table. An entry has 8 bytes for a key's lease ID or expiry
+// time, followed by the key.
 const maxEntryBytes = 8 + 64<<10
 
 // Write writes the table in the format that [Read] reads:

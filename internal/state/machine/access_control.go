@@ -98,13 +98,13 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	if !caller.Restricted() {
 		return nil
 	}
-	// Reject a suspended token here, so that the error is not saved as the result for the request ID. Otherwise, a retry would get the
-	// saved error even after the suspension has ended.
+	// Reject a suspended token before the command runs. The result of a command is cached for retries, and a cached rejection would
+	// outlast the suspension.
 	if caller.Limits().Suspended {
 		return kv.ErrTokenSuspended
 	}
 	switch k {
-	// These commands are authorized later, once their keys are known.
+	// Let puts and transactions pass for now. Their permissions are checked after their keys have been decoded.
 	case kindPut, kindTxn, kindUploadTxn:
 		return nil
 	case kindUploadPiece, kindGrant, kindKeepAlive, kindRevoke:

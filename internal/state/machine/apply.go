@@ -145,7 +145,8 @@ const resultsPerAllocation = 16
 func (m *Machine) newPutResult(prev []kv.KeyValue) *putResult {
 	var r *putResult
 	if prev != nil {
-		// Allocate this result separately. In the shared array, it could keep a large previous value in memory.
+		// Allocate a result that holds a previous value separately. Other results share an array, which would keep this possibly large
+		// value in memory as long as any of them is in use.
 		r = &putResult{}
 	} else {
 		if len(m.freeResults) == 0 {

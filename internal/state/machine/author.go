@@ -123,8 +123,8 @@ func shorten(s string, limit int) string {
 	return s[:end]
 }
 
-// author removes the details about a command's sender from the end of d.data, and returns them. In the encoding, they are followed by
-// their length (2 bytes).
+// author removes the encoded [kv.Author], which says who sent the command, from the end of d.data and returns it. The last 2 bytes of
+// d.data hold its length.
 func (d *decoder) author() []byte {
 	if d.err != nil {
 		return nil

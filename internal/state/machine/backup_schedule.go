@@ -25,8 +25,10 @@ var errScheduleChanged = kv.Errorf(kv.FailedPrecondition, "another request has c
 // BackupSchedule returns the backup schedule that the cluster stores. The caller must not modify its list of encryption recipients.
 func (m *Machine) BackupSchedule() kv.StoredBackupSchedule { return m.config.Load().backups }
 
-// PauseBackups pauses the backup schedule, if there is one. Call it after a restore, or any other state change that bypasses the Raft
-// log. The original cluster may still be running, and writing backups to the same destination.
+// PauseBackups pauses the backup schedule, if there is one. This keeps a restored cluster from writing to the same destination as the
+// original cluster, which may still be running.
+//
+// Call it after a restore, or any other state change that bypasses the Raft log.
 func (m *Machine) PauseBackups() {
 	if c := *m.config.Load(); c.backups.Destination != "" {
 		c.backups.Paused = true
@@ -34,7 +36,8 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
-// ExtendBackupRetention keeps a restore from shortening how long backups are kept. Pass the newest known backup schedule.
+// ExtendBackupRetention raises the retention settings of a restored backup schedule to at least those of a later schedule. Pass the
+// newest known schedule, so that the restore does not shorten how long backups are kept.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
 		// Copy only the retention settings from the newer backup schedule. Do not copy its encryption keys, because an attacker may

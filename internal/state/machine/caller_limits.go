@@ -81,7 +81,7 @@ func (m *Machine) auditTokenLimits(token string, old, now kv.TokenLimits) {
 // checkLeaseLimit returns an error if the caller has reached its maximum number of leases.
 func (m *Machine) checkLeaseLimit(id kv.LeaseID) error {
 	limit := m.access.caller.Limits().Leases
-	// Skip the check if the lease already exists. A retried request must get [kv.ErrLeaseExists], even at the limit.
+	// Do not apply the lease limit if this lease already exists, because a retried request must get [kv.ErrLeaseExists].
 	if limit == 0 || m.leaseExists(id) {
 		return nil
 	}

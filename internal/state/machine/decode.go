@@ -28,8 +28,8 @@ type decoder struct {
 	// upload contains the transaction's large values, which were replicated in pieces before the transaction itself. It is nil if any
 	// piece is missing.
 	upload []byte
-	// uploadIncomplete is true if the command refers to a value in the field upload, but some or all bytes of that value are missing
-	// there.
+	// uploadIncomplete is true if the command refers to a large value that was uploaded separately, and [decoder.upload] lacks some or
+	// all of its bytes.
 	uploadIncomplete bool
 }
 

@@ -78,8 +78,8 @@ func (m *Machine) setDeadlines() {
 	}
 }
 
-// recordLineage records the current caller as the creator of a new access token. Pass the auth tables from before and after the
-// command; the latter are modified.
+// recordLineage records that the current caller has created the access token with this ID. It modifies "next", the auth tables after
+// the command. It does nothing if the token already exists in "old".
 func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 	if _, existed := old.AccessToken(id); !existed && m.ClusterLevel() >= Level4 {
 		next.RecordTokenCreator(id, &m.access.caller)
@@ -104,10 +104,10 @@ func (m *Machine) DatedAuthTables() *auth.Tables {
 	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
 }
 
-// ReplaceAccess takes over the users, roles and tokens of another state machine, and ends all logins. Call it only between Restore and
+// ReplaceAccess installs the users, roles and tokens from another state machine, and ends all logins. Call it only between Restore and
 // Bootstrap.
 //
-// Pass the time on the other state machine's clock, so that the tokens keep their remaining lifetimes.
+// The argument "at" is the current time of that other state machine. It is needed to preserve the remaining lifetime of each token.
 func (m *Machine) ReplaceAccess(tables *auth.Tables, at kv.Time) {
 	m.access.set(tables.Shifted(m.applied.time-at), auth.NewLoginTokens())
 }

@@ -46,16 +46,16 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota filters expired keys so that one command never mixes keys with and without a quota. The change history stores these two
-// kinds separately, and cannot split a command between them.
+// selectByQuota selects the keys for one expiry command: either those under a prefix with a quota, or all others. The first key decides
+// which. The change history stores the two kinds separately, so one command must not contain both.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil
 	return slices.DeleteFunc(keys, func(k ExpiredKey) bool { return (quotas.of(k.Key) != nil) != hasQuota })
 }
 
-// addModRevisions fills in the ModRevision of each expired key. It drops keys that no longer exist, or have not expired by the given
-// time.
+// addModRevisions looks up each key in the store and fills in its ModRevision. It returns only the keys that still exist and whose TTL
+// has ended by the given time.
 func (m *Machine) addModRevisions(keys []ExpiredKey, now kv.Time) []ExpiredKey {
 	if len(keys) == 0 {
 		return nil

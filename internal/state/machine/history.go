@@ -41,9 +41,9 @@ type History struct {
 	Started int64
 	// Purges lists the most recent requests to erase values from the history, oldest first.
 	Purges []Purge
-	// PurgeCount counts all purges, including old ones that are no longer listed.
+	// PurgeCount is the total number of requests to erase values from the history, including those that were dropped from Purges.
 	PurgeCount uint64
-	// Forgotten is the revision of the newest purge that is no longer listed.
+	// Forgotten is the revision of the newest entry that was dropped from the Purges list.
 	Forgotten kv.Revision
 	// Losses lists the points in the history at which a disaster recovery may have lost changes, oldest first. A recovery is listed
 	// only if it removed members.
@@ -54,9 +54,10 @@ type History struct {
 
 // Loss describes a period whose writes may have been lost in a disaster recovery, because only the removed members had them.
 type Loss struct {
-	// The recovery has moved the store from revision Loss.After to revision Loss.Next. The two can be equal.
+	// After is the last revision that survived the disaster recovery. Next is the revision at which the cluster continued. They can be
+	// equal.
 	After, Next kv.Revision
-	// These fields are the start and the end of the period, in Unix milliseconds.
+	// Writes made between Since and Until may have been lost. Both are in Unix milliseconds.
 	Since, Until int64
 }
 
@@ -75,10 +76,10 @@ const (
 	maxPurgeBytes = 1 << 20
 )
 
-// PurgesAfter returns the purges that remain to be done, given how many are done already.
+// PurgesAfter returns the purges (requests to erase old values) that follow the first count purges.
 //
-// It returns false if some of them are too old to be remembered. The caller must then discard the whole history up to revision
-// h.Forgotten.
+// The result is incomplete if some of them were already dropped from h.Purges. The caller must then discard the whole history up to
+// revision h.Forgotten.
 func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	if count >= h.PurgeCount {
 		return nil, true
@@ -121,8 +122,8 @@ func (m *Machine) EnableHistory() {
 func (m *Machine) restartHistory() {
 	if h := m.History(); h.Enabled {
 		m.recorder.wall = 0
-		// Clear the mapping from times to revisions. After a restore, the mapping ends at the time of the backup, and would give
-		// outdated revisions for later times.
+		// Clear the samples that map times to revisions. A restored backup has no samples after its creation, so later times would map
+		// to outdated revisions.
 		m.shared.history = revisionSamples{}
 		m.setHistory(m.newHistory(h.HistorySettings))
 	}
@@ -163,7 +164,8 @@ func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	}
 }
 
-// firstMarks returns the initial journal position for each class of records ([Series]). All positions are at the revision h.Start.
+// firstMarks returns the journal positions (marks) of an empty history. There is one for each class of records, and all are at revision
+// h.Start.
 func (h *History) firstMarks() (marks Marks) {
 	for i := range marks {
 		marks[i].Revision = h.Start

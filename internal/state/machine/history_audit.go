@@ -98,7 +98,7 @@ func (m *Machine) auditToken(action string, tables *auth.Tables, id kv.TokenID) 
 	m.audit(action, cmp.Or(t.Name, id.String()), strings.Join(details, ", "))
 }
 
-// auditMembers adds changes of the cluster's membership to the audit log. It omits a change that leaves its member as it was.
+// auditMembers adds changes of the cluster's membership to the audit log. It omits changes that had no effect.
 func (m *Machine) auditMembers(changes []MemberChange, before, after *membership) {
 	for _, c := range changes {
 		var old, now kv.Member

@@ -8,21 +8,22 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Series is a class of records in the journal, the member's change history on disk. Each class has its own share of the disk space. A
-// Series is also an index into [Marks].
+// Series identifies one part of the journal, the member's change history on disk. For example, administrative changes form one series.
+// Each series has its own share of the disk space, and its own element in [Marks].
 type Series uint8
 
 // The series.
 const (
-	// Main is the class of journal records for ordinary key changes. Revisions that change only heartbeats, locks and similar keys
-	// belong to [Busy] instead.
+	// Main is the part of the change history for ordinary key changes. Revisions that touch only frequently changing keys, such as
+	// locks, go to [Busy] instead.
 	Main Series = iota
-	// Busy is the class of journal records for revisions with only frequent changes, such as heartbeats and locks. This class has its
-	// own disk budget, so that it cannot displace the records of ordinary changes.
+	// Busy is the part of the change history for revisions that touch only frequently changing keys, such as locks. It has its own
+	// share of the disk space, so that these revisions cannot displace ordinary changes.
 	Busy
 	// Admin contains the administrative changes.
 	Admin
-	// QuotaMain and QuotaBusy are like [Main] and [Busy], but for revisions that change only keys with a quota.
+	// QuotaMain and QuotaBusy are the parts of the change history for revisions that change only keys with a quota. QuotaMain has the
+	// ordinary changes, and QuotaBusy the frequent ones, such as those of locks.
 	QuotaMain
 	QuotaBusy
 	SeriesCount
@@ -31,7 +32,7 @@ const (
 // Public returns s as a [kv.Series].
 func (s Series) Public() kv.Series { return 1 << (s % QuotaMain) }
 
-// OfQuotas reports whether s is a class of journal records for keys under a quota: QuotaMain or QuotaBusy.
+// OfQuotas reports whether s is QuotaMain or QuotaBusy, the two parts of the change history for keys that have a quota.
 func (s Series) OfQuotas() bool { return s >= QuotaMain }
 
 // String returns the name that the files of s have.
@@ -61,8 +62,7 @@ type Marks [SeriesCount]Mark
 // Event tells the journal to write one record. The slices in an Event are valid as long as the [Batch] that contains the event.
 type Event struct {
 	Series Series
-	// Mark is the position of this event's record in the journal. Prev is the position of the previous record of the same class
-	// ([Series]).
+	// Mark is the position of this event in the change history. Prev is the position of the previous event with the same [Series].
 	Prev, Mark Mark
 	// Author is the input of [DecodeAuthor].
 	Author []byte
@@ -70,29 +70,29 @@ type Event struct {
 	Admin []byte
 }
 
-// These masks split the first byte of an encoded history event. Up to three parts follow that byte, in this order: the timestamps, the
-// command's sender, and the description of an administrative change.
+// Bit masks for the first byte of an encoded event of the change history. Up to three fields follow that byte, in this order: the
+// timestamps, who made the change, and the details of an administrative change.
 const (
-	// These bits hold the class of the history record; see [Series].
+	// eventSeries masks the bits that say which part of the change history ([Series]) the event belongs to.
 	eventSeries = 7
-	// This bit means that timestamps follow. Without it, those of the previous event apply.
+	// eventTime is set if the encoded event contains timestamps. Otherwise it has the timestamps of the previous event.
 	eventTime = 1 << 3
-	// This bit means that the command's sender follows. Without it, the sender of the previous event applies.
+	// eventAuthor is set if the encoded event says who made the change. Otherwise the author is that of the previous event.
 	eventAuthor = 1 << 4
 )
 
 const (
 	// maxWall is the last millisecond of the year 9999.
 	maxWall = 253402300799999
-	// ignoredStep is how far the wall clock can jump back, in milliseconds, before the history's timestamps follow it. Larger jumps are
-	// accepted, because they may correct a clock that was far ahead.
+	// If the wall clock steps back by less than ignoredStep milliseconds, the change history ignores the step. It accepts a larger
+	// step, which may correct a clock that was far ahead.
 	ignoredStep = 60_000
-	// busyVersion is the number of writes after which the change history treats a key as a heartbeat; see [Busy]. Some heartbeat keys,
-	// such as those of Kubernetes, have no TTL or lease by which to recognize them.
+	// A key whose version exceeds busyVersion counts as frequently changing; see [Busy]. This catches keys that are rewritten
+	// constantly but have no TTL or lease, as in Kubernetes.
 	busyVersion = 1000
 )
 
-// recorder creates the events that tell the journal about applied changes. Only the goroutine that applies entries uses it.
+// recorder collects the applied changes as events for the change history on disk. Only the goroutine that applies log entries uses it.
 type recorder struct {
 	// Replicated state.
 	wall int64
@@ -100,17 +100,19 @@ type recorder struct {
 
 	// enabled is a copy of History.Enabled.
 	enabled bool
-	// These fields tell the change history who has sent the current command. They hold the user name and the encoded [kv.Author].
+	// These fields identify who sent the current command, for the change history: "user" is the user name, and "trailer" is the
+	// command's encoded [kv.Author].
 	user, trailer []byte
-	// shownUser is the caller's name in the form that the journal stores; see [trust.UserName]. The replicated state does not depend on it.
+	// shownUser is the user name that the change history shows for the current command; see [trust.UserName]. It does not affect the
+	// replicated state.
 	shownUser []byte
-	// open records which kinds of changes the current transaction has made so far.
+	// This field records which kinds of changes the open transaction has made so far.
 	open changeKinds
 
-	// pending contains the journal events that have not been passed to the [Feed] yet.
+	// pending contains the events for the change history that flushEvents has not passed on yet.
 	pending Batch
-	// These buffers hold the encoded senders of the previous and the next history event. addEvent compares them to avoid repeating the
-	// same sender.
+	// lastAuthor and nextAuthor encode who made the previous change and who makes the next one. If they are equal, addEvent omits the
+	// author from the next event.
 	lastAuthor, nextAuthor []byte
 }
 
@@ -153,8 +155,8 @@ func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0
 
 func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
-// MayBeBusy reports whether the key could be a heartbeat or a lock. If so, the history may store its creation and deletion in the
-// separate files for frequent changes; see [Busy].
+// MayBeBusy reports whether k is a kind of key that tends to change often, such as a lock. The change history may store the creation
+// and deletion of such a key apart from ordinary changes; see [Busy].
 func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
@@ -192,7 +194,7 @@ func (c *changeKinds) add(key []byte, hasQuota, notable bool) {
 	}
 }
 
-// series chooses the [Series] in which the journal stores a revision. c summarizes the key changes of that revision.
+// series returns the part of the change history that stores a revision with these kinds of changes.
 func (c changeKinds) series() Series {
 	onlyQuotas := c.insideQuota && !c.outsideQuota
 	switch {
@@ -216,7 +218,7 @@ func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	return revision
 }
 
-// addEvent queues a record of the current command for the change history, in the given category.
+// addEvent queues an event for the current command. The argument selects the part of the change history that will store the event.
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))
@@ -236,7 +238,7 @@ func (m *Machine) addEvent(series Series) {
 	r.last[series] = Mark{Seq: r.last[series].Seq + 1, Revision: m.store.Revision(), Wall: r.wall, Time: m.applied.time}
 }
 
-// flushEvents passes the journal events that the machine has collected to the [Feed], from which the journal reads them.
+// flushEvents passes the pending events to the [Feed], from which they are written to the change history on disk.
 func (m *Machine) flushEvents() {
 	if r := &m.recorder; r.pending.count > 0 {
 		r.pending.written = m.applied.writtenBytes - r.pending.written

@@ -20,7 +20,8 @@ const (
 	maxRetainedBytes = 256 << 20
 )
 
-// FeedPosition is the state of the change history at one point in a [Feed].
+// FeedPosition identifies a point in the event stream of a [Feed]. It holds the store's revision and the metadata of the change history
+// at that point.
 type FeedPosition struct {
 	History *History
 	// Last contains the marks of the newest records.
@@ -129,8 +130,8 @@ func (b *Batch) canAppend(next *Batch) bool {
 	return consecutive && !full
 }
 
-// retainChanges keeps revisions readable while they wait to be written to the change history on disk. Beyond maxRetainedBytes, the
-// oldest are dropped. Call it before a compaction or a restore discards old revisions.
+// retainChanges keeps in memory the changes that are not yet written to the history on disk. Call it before a compaction or a restore,
+// which would otherwise discard them. If they exceed maxRetainedBytes, it drops the oldest.
 func (m *Machine) retainChanges() {
 	m.flushEvents()
 	f := m.feed
@@ -149,8 +150,8 @@ func (m *Machine) retainChanges() {
 	f.Shed(maxRetainedBytes)
 }
 
-// Shed frees memory by dropping the oldest queued batches of events. A batch can hold a view of the store, which keeps old values in
-// memory. Shed stops when the remaining views hold at most the given number of bytes.
+// Shed drops the oldest queued batches of events, because they can prevent the store from freeing old values. It stops when the
+// remaining batches keep at most limit bytes of such data in memory.
 func (f *Feed) Shed(limit int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -187,7 +188,7 @@ func (f *Feed) removeFirst() *Batch {
 // events or a new [FeedPosition].
 func (f *Feed) Ready() <-chan struct{} { return f.ready }
 
-// Waiting returns the number and the total size of the event batches that the journal has not taken from the feed yet.
+// Waiting returns the number and the total size of the event batches that are queued in f.
 func (f *Feed) Waiting() (batches int, b Backlog) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 
 // QuotaPeriod records that a key prefix had a quota from revision After+1 to revision Last.
 //
-// Keys with a quota have their own history files; see [QuotaMain]. If one of these files is lost, the periods tell which user keys it
-// may have covered.
+// Changes of keys with a quota are recorded in separate history files; see [QuotaMain]. If such a file is lost, the quota periods show
+// which keys may be missing from the history.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision
@@ -35,8 +35,7 @@ func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	return all
 }
 
-// noteQuotaPeriod records in [History.Quotas] that a key prefix gets a quota at the current revision. If the last argument is true, it
-// records the removal of the quota instead.
+// noteQuotaPeriod records in [History.Quotas] that the quota of a key prefix starts or ends at the current revision.
 func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 	h := *m.History()
 	if !h.Enabled {

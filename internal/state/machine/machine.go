@@ -33,8 +33,8 @@ type Options struct {
 	Await func(func() bool)
 }
 
-// limitPerLoader caps the number of goroutines that Restore uses at (memory limit / limitPerLoader), because each goroutine wastes up
-// to 4 MiB.
+// limitPerLoader is how many bytes of the memory limit allow for one goroutine that loads a snapshot. The number of these goroutines is
+// limited because each wastes up to 4 MiB.
 const limitPerLoader = 128 << 20
 
 func (o *Options) loadGoroutines() int {
@@ -64,7 +64,8 @@ type appliedState struct {
 	term  kv.Term
 	time  kv.Time
 	hash  runningHash
-	// writtenBytes is the total size of all versions ever written. [revisionSamples] uses it.
+	// writtenBytes is the total size of all key versions ever written. It helps the leader to choose where to compact; see
+	// [revisionSamples].
 	writtenBytes int64
 }
 

@@ -19,8 +19,8 @@ const (
 	AddMember MemberOp = iota + 1
 	// PromoteMember makes a learner a voter.
 	//
-	// To undo an operator's demotion, the request must set Member.Demoted. This keeps a delayed automatic promotion from undoing it by
-	// accident.
+	// If an operator has demoted the member, the promotion must set Member.Demoted as a confirmation. Otherwise a delayed automatic
+	// promotion could undo the operator's decision.
 	PromoteMember
 	// RemoveMember removes a member. It uses only the field Member.ID. A new member can
 	// never have the ID of a removed one.

@@ -20,8 +20,8 @@ func weightOf(r *mvcc.Record) weight {
 	return weight{size: int64(len(r.Key) + len(r.Value)), lease: r.Lease}
 }
 
-// maxIdleBytes is the space that each quota sets aside for the lock keys of idle queue workers. It comes on top of the quota, so that
-// these keys cannot crowd out new jobs.
+// maxIdleBytes is extra space that each storage quota provides for idle queue workers, each of which stores a key while it waits for a
+// job. Without the extra space, these keys could leave no room for new jobs.
 const maxIdleBytes = 128 << 10
 
 // isIdleWorker reports whether key is a lock key of an idle queue worker. The idle workers of a queue wait for a common lock, and each

@@ -12,7 +12,7 @@ const (
 	// windowSlots is the maximum number of request results that are kept per client, to answer retries. The results with the highest
 	// sequence numbers are kept.
 	windowSlots = 64
-	// resultLifetime is how long the result of a request is kept to answer retries, in milliseconds of cluster time.
+	// resultLifetime is how long the result of a request is kept to answer retries, in milliseconds on the cluster's replicated clock.
 	resultLifetime = 5 * 60_000
 	// maxRequestClients limits the number of clients whose request IDs are remembered. At the limit, a new client evicts the least
 	// recently active one. A client that was active within resultLifetime is never evicted. Each client uses about 200 bytes, plus its
@@ -274,8 +274,8 @@ func (r *requestResults) addClient(id [16]byte) int32 {
 	return oldest
 }
 
-// appendWindow registers a new client. w holds the results of that client's requests. appendWindow returns the index of w in r.windows.
-// The caller must then call moveToNewest.
+// appendWindow appends w, the request results of a new client, to r.windows and returns its index. The caller must then call
+// moveToNewest.
 func (r *requestResults) appendWindow(w *window) int32 {
 	c := int32(len(r.windows))
 	r.windows = append(r.windows, w)

@@ -53,8 +53,8 @@ func (r *requestResults) read(s *sectionReader) {
 	})
 }
 
-// appendRestored adds the saved request results of one client while a snapshot is loaded. The least recently active client must come
-// first. It returns false for a wrong order, a duplicate client, or a total size above r.maxBytes.
+// appendRestored adds w, the saved request results of one client, while a snapshot is loaded. Call it for each client, from the least
+// to the most recently active. It returns false if w is out of order or a duplicate, or if the total size exceeds r.maxBytes.
 func (r *requestResults) appendRestored(w *window) bool {
 	newest := r.windows[r.ring[0].older]
 	_, duplicate := r.byID[w.id]

@@ -179,7 +179,7 @@ func (s *sectionReader) hasSection(tag byte) bool {
 	case tag == tagBackups:
 		return s.version > level2Snapshot
 	case tag > tagBackups:
-		// Sections after tagBackups are optional, so peek at the next byte to see whether this one is present.
+		// Sections after tagBackups are optional. Such a section is present only if its tag is the next byte.
 		return s.version > level2Snapshot && s.startsWith(tag)
 	}
 	return true

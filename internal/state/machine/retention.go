@@ -41,8 +41,8 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	if n > 0 && rev == s.list[n-1].revision {
 		return
 	}
-	// If samples arrive too fast, replace the last one with the new one. The newest revision must always have a sample, because no more
-	// writes may follow.
+	// If the second-to-last sample is still recent, overwrite the last one instead of growing the list. Do not just drop the new
+	// sample: if writes stop now, the newest revision would never get one.
 	if n > 1 && s.list[n-2].isRecent(now, written) {
 		s.list[n-1] = revisionSample{time: now, revision: rev, written: written}
 		return

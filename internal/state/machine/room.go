@@ -4,7 +4,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// roomInterval is the number of bytes of commands that the machine applies between two checks of its memory usage against the limit.
+// roomInterval sets how often the state machine checks its memory usage: each time it has applied this many bytes of commands.
 const roomInterval = 4 << 20
 
 // memoryCheck is the state of [Machine.makeRoom].
@@ -24,8 +24,8 @@ func (m *Machine) makeRoom(commands [][]byte) {
 		return
 	}
 	m.room.unchecked = 0
-	// cleanUp frees compacted versions until the store uses at most seven eighths of the memory limit, or nothing is left to free. It
-	// returns false if open views prevent it from freeing more.
+	// cleanUp frees compacted key versions until memory usage is at most 7/8 of the limit, or nothing more can be freed. It returns
+	// false if it has to wait for readers that still use these versions.
 	cleanUp := func() bool {
 		for m.store.Stats().MemoryBytes > limit-limit/8 {
 			if !m.Maintain() {

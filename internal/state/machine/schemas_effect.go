@@ -19,8 +19,8 @@ const maxSchemaChanges = 100
 
 // Effect describes the changes of a transaction that matter for schema validation.
 //
-// It is computed before the transaction is proposed, and again when it is applied. If [Effect.Basis] differs between the two, the
-// validation is outdated.
+// It is computed before the transaction is proposed, and again when it is applied. Comparing the two values of the hash [Effect.Basis]
+// shows whether the validation is outdated.
 type Effect struct {
 	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets or removes.
 	Schemas *Schemas
@@ -43,7 +43,7 @@ func (e *Effect) SetsValue(key string) bool {
 	return slices.ContainsFunc(e.writes, func(op *kv.Op) bool { return setsValue(op) && string(op.Key) == key })
 }
 
-// strictFor appends the schemas whose keys op can change. It considers only schemas with the option [kv.Schema.Strict].
+// strictFor appends each schema that has the option [kv.Schema.Strict] and applies to a key that op can change.
 func (s *Schemas) strictFor(all []*Schema, op *kv.Op) []*Schema {
 	if one := s.table.of(op.Key); one != nil && one.Strict {
 		all = append(all, one)
@@ -76,8 +76,8 @@ func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 	if err == nil {
 		return nil
 	}
-	// A broad write permission, such as one for all keys, is not enough to change a schema. Otherwise, existing users would gain
-	// control over schemas when feature level 4 starts to store them in keys.
+	// Require a write permission specifically for schema keys, not a broad one such as for all keys. Broad permissions may date from
+	// before schemas were stored in keys (feature level 4), and must not gain control over them.
 	mayWrite := func(key string) bool { return caller.CheckKeys(kv.WriteAccess, []byte(key), nil) == nil }
 	outsideSchemas := schemakey.Prefix[:len(schemakey.Prefix)-1] // only a wider permission includes this key
 	if mayWrite(schemakey.Prefix+prefix) && !mayWrite(outsideSchemas) {
@@ -142,7 +142,7 @@ func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	return version
 }
 
-// change adds the schema change that op makes to e. Schemas are stored in special keys, and op must put or delete such a key.
+// change records in e that op sets or removes a schema. op must put or delete one of the special keys in which schemas are stored.
 func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) error {
 	s, err := schemakey.Parse(op)
 	if err != nil {
@@ -158,11 +158,12 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// This transaction may be an undo of the write that created the schema's key. If the schema existed before that write, the undo
-	// must not remove it.
+	// A conditional removal of a schema may be an undo of the write that first stored the schema in a key. The undo must keep a schema
+	// that already existed before that write.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
-		// A schema can be older than its key, because schemas were not stored in keys before feature level 4.
+		// Check whether the schema was created together with the key that stores it. A schema from before feature level 4 got its key
+		// only later.
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0
 		switch {
 		case createdTogether: // remove the schema
@@ -185,8 +186,8 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	return nil
 }
 
-// After predicts the keys and values under prefix once the given writes are applied. It returns one put per key, sorted by key. A
-// result that exceeds [kv.MaxStrictKeys] or [kv.MaxStrictBytes] can be incomplete.
+// After predicts the keys and values under prefix after the transaction that e describes. It returns one put per key, sorted by key. It
+// may omit keys once the result exceeds [kv.MaxStrictKeys] or [kv.MaxStrictBytes].
 func (v View) After(e *Effect, prefix string) []kv.Op {
 	keys := map[string]kv.Op{}
 	gone := map[string]bool{}

@@ -36,8 +36,8 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		// its content; see package requestid.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
-			// This is a retry of a request from before feature level 4, whose result was saved with Seq 1. Look it up under that
-			// number, so that the request does not run twice.
+			// This request first ran before the cluster was upgraded to feature level 4, so its result was saved with sequence number
+			// 1. Use the same number for the retry, so that the request does not run twice.
 			t.ID.Seq = 1
 		case used != 0 && used != t.ID.Seq:
 			return requestid.ErrReused

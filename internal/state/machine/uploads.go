@@ -57,8 +57,8 @@ func EncodePiece(dst []byte, p Piece, data []byte) []byte {
 	return append(dst, data...)
 }
 
-// EncodeUploadTxn encodes the transaction t without its values of minBytes bytes or more. These values must be sent separately, in the
-// upload with the given ID, and in the order of [UploadedValues].
+// EncodeUploadTxn encodes the transaction t as a command, but omits each value that has at least minBytes bytes. The caller must send
+// the omitted values in the upload with the given ID, in the order of [UploadedValues].
 //
 // Applying the command returns the result of t. It also removes the upload, even if t fails.
 func EncodeUploadTxn(dst []byte, t *kv.Txn, id UploadID, minBytes int) []byte {

@@ -51,8 +51,8 @@ type Verdict struct {
 // depends on has changed.
 var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
 
-// InvalidWrite is the error for a write that violates a schema. Its value is an index into [Verdict.Invalid]. The value
-// len(Verdict.Invalid) means that the transaction was rejected as a whole.
+// InvalidWrite is the error for a write that violates a schema. The integer identifies the write: it is an index into
+// [Verdict.Invalid]. An index just past the end of that list stands for the whole transaction.
 type InvalidWrite int
 
 func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
@@ -139,7 +139,8 @@ func (c *config) hasRule(key []byte) bool {
 // checkSchemas returns an error if t would violate a schema. It also returns the writes that bypass a schema at the client's request;
 // see [Verdict.Override].
 func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []*kv.Op, _ error) {
-	// The proposing member has already validated t. Trust its result (m.verdict), unless that result is outdated.
+	// Use m.verdict, the result of the schema check by the member that proposed the transaction. Fail if the data on which that check
+	// was based has changed since.
 	switch {
 	case e.Basis != m.verdict.Basis:
 		return nil, ErrSchemasChanged

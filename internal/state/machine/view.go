@@ -22,8 +22,8 @@ type View struct {
 
 // View returns a view of the keys after the last applied entry. Any goroutine may call it.
 func (m *Machine) View() View {
-	// Read the clock before the keys. In the opposite order, the view could show keys that have already expired by its clock. In this
-	// order, TTLs at worst appear slightly too long.
+	// Read the time before opening the view of the keys. A time that is read afterwards could be past the expiry of a key that is still
+	// in the view. An earlier time only makes TTLs appear slightly too long.
 	now := kv.Time(m.clusterTime.Load())
 	m.lockKeys()
 	keys := m.store.View()
@@ -34,7 +34,7 @@ func (m *Machine) View() View {
 // Close releases the view.
 func (v View) Close() { v.keys.Close() }
 
-// Header returns the revision and the cluster time of the view.
+// Header returns the revision of the view, and its time according to the cluster's replicated clock.
 func (v View) Header() kv.Header { return kv.Header{Revision: v.keys.Revision(), Time: v.time} }
 
 // CompactRevision returns the oldest revision that the view can read.
@@ -128,7 +128,8 @@ func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {
 // add counts the bytes of one more result, and reserves memory for the total.
 func (r *viewReader) add(bytes int64) error {
 	r.total += bytes
-	// Reserve memory in steps, so that many small results need only a few calls.
+	// Reserve more memory only when the total has grown well beyond the reserved amount. This avoids a call of r.reserve for each small
+	// result.
 	if r.total > r.reserved+max(minReserve, r.reserved/8) {
 		r.err = r.reserve(r.total)
 		r.reserved = r.total

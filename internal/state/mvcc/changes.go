@@ -85,7 +85,7 @@ func (v View) changes(from, to kv.Revision, w *kv.WatchRequest, yield func(ref, 
 	return nil
 }
 
-// hasAtMostOneChange reports whether the revision range [from, to] is a single revision that has written at most one key version.
+// hasAtMostOneChange reports whether from and to are the same revision, and this revision contains at most one change of a key.
 func (s *Store) hasAtMostOneChange(from, to kv.Revision) bool {
 	return from == to && s.index.get(from)&entryIsList == 0
 }

@@ -34,9 +34,10 @@ type compaction struct {
 
 	// The revision at which the next call of removeHistory continues.
 	next kv.Revision
-	// nextVersion is how many key versions removeHistory has already processed in its current revision.
+	// nextVersion is the index of the key version at which removeHistory continues, among the versions written at revision
+	// compaction.next.
 	nextVersion int
-	// withTombstones is true if removeHistory frees the tombstones of its current revision.
+	// withTombstones is true if removeHistory also frees tombstones in the revision that it is working on, compaction.next.
 	withTombstones bool
 	prunedRevision kv.Revision // last revision that is done except for its tombstones
 
@@ -123,7 +124,8 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	c := &s.compact
 	var buf [1]uint64
 	for c.next <= c.target {
-		// Keep everything written at the target revision itself, even tombstones. A watch can still start there.
+		// final is false for c.target, the revision of the compaction. A watch can still start at that revision, so everything written
+		// there must stay, even tombstones.
 		final := c.next < c.target
 		if !final && c.prunedRevision == c.next {
 			return false
@@ -168,7 +170,8 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 {
-		// A watch can still start at the compacted revision. If that revision wrote the key twice, the watch needs both versions.
+		// The previous version is still readable if both versions were written at the compacted revision itself. A watch can start at
+		// that revision, and must then receive both.
 		stillReadable := !final && s.version(p).mod() == v.mod()
 		if !stillReadable {
 			v.setPrev(0)
@@ -359,7 +362,7 @@ func (s *Store) moveKey(r ref, k keyRecord) bool {
 		}
 	}
 	key := k.bytes()
-	// Running reads may keep using the old record. It still points to the key's newest version at the time of the move.
+	// Copy the key record to its new place. The original stays unchanged, so reads that are in progress can keep using it.
 	to, copied := writeKey(&s.keys, key, k.hash(), 0)
 	copied.setNewest(k.newest())
 	for v := k.newest(); v != 0; v = s.version(v).prev() {

@@ -164,7 +164,7 @@ func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	case kv.FromKey(key): // as the end of a range, this key would mean all keys
 		n = visit(key, end)
 	default:
-		// Only the start key has moved since the cached count, so subtract the keys of the previous page.
+		// The cached count last.n is for a range with the same end but an earlier start. Subtract the keys between the two start keys.
 		n = last.n - visit(last.key, key)
 	}
 	if len(key)+len(end) <= maxOldCountBytes {

@@ -86,7 +86,7 @@ func (h *Hub) Register(w *Watcher, r *kv.WatchRequest, waker Waker) {
 	w.node.watchers = w.prepend(w.node.watchers)
 }
 
-// hash returns the upper 32 bits of the key's hash. Each key record contains these bits.
+// hash returns the upper 32 bits of the key's hash. The store saves the same bits with each key.
 func (h *Hub) hash(key []byte) uint32 { return uint32(h.s.hash.sum(key) >> 32) }
 
 func (w *Watcher) prepend(first *Watcher) *Watcher {

@@ -11,7 +11,7 @@ import (
 const entryIsList = 1 << 63
 
 // revisionIndex finds the key versions that a revision has written. It is a paged array with one entry per retained revision, oldest
-// first. An entry points to a single version, or to a list if there are several. It is 0 if none is in memory.
+// first. An entry points to a single version or to a list of versions. The entry is 0 if the revision has no versions in memory.
 type revisionIndex struct {
 	mem       *arena
 	directory atomic.Pointer[indexPages]

@@ -44,8 +44,8 @@ func (s *Store) Prefetch(keys [][]byte) {
 	s.hash.prefetched = sum
 }
 
-// findByTag guesses the key record for the given hash, or returns 0. It compares only the 24 hash bits that each slot stores (the tag).
-// The record can therefore belong to another key.
+// findByTag returns the first record whose tag matches the key hash sum, or 0. A tag is only the low 24 bits of a hash, so the record
+// may belong to a different key.
 func (h *hashIndex) findByTag(t table, sum, first uint64) ref {
 	tag := sum & (1<<24 - 1)
 	for i, x := t.firstSlot(uint32(sum>>32)), first; x != 0; x = atomic.LoadUint64(t.slot(i)) {

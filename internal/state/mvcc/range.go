@@ -91,7 +91,7 @@ type selection struct {
 	scanned int64
 }
 
-// find appends the keys that match the request to buffer. It stops early if their number exceeds the last argument.
+// find appends the keys that match r to buffer. It stops early once their number exceeds the limit "most".
 func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVersion, most int) selection {
 	out := selection{keys: buffer}
 	filtered := isFiltered(r)
@@ -140,7 +140,8 @@ func (s *Store) applyLimit(found *selection, r *kv.Range) {
 
 // findMany is like [Store.find], but for any number of keys.
 func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
-	// The list of keys is built before any memory is reserved for it. To limit memory use, build only one list at a time.
+	// Let only one read at a time build a long list of keys. This bounds memory use, because a read reserves the memory for its list
+	// only after building it.
 	s.longList.Lock()
 	defer s.longList.Unlock()
 	var size int64

@@ -156,8 +156,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 		head |= flagSub
 	}
 	size = fixedSize(head) + roundUp8(int64(len(f.value)))
-	// Use the maximum header size, not the real one. The header can shrink when the record is restored from a snapshot, and that must
-	// not change flagLarge.
+	// Decide whether the record counts as large. Assume the maximum header size, so that the answer stays the same after a restore from
+	// a snapshot, which can shrink the header.
 	if roundUp8(int64(len(f.value)))+maxVersionHeader >= largeRecord {
 		head |= flagLarge
 		size += 8

@@ -23,8 +23,8 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	s := v.store
 	var buf [1]uint64
 	refs := s.entryRefs(s.index.get(rev), &buf)
-	// If the transaction has changed a key several times, only the last change counts. replaced[n] is the index in refs of the last
-	// change to the transaction's nth key.
+	// replaced tracks the keys that the transaction has changed more than once. It maps the key's position in the transaction to the
+	// index in refs of the key's last change.
 	var replaced map[int64]int
 	c.Total = 1
 	if len(refs) > 1 {

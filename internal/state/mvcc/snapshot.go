@@ -90,8 +90,8 @@ func (v View) WriteTo(w io.Writer) (int64, error) {
 	header := append(make([]byte, 0, headerSize), streamMagic...)
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.rev))
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.compacted))
-	// Write an upper bound for the number of keys in the view: the number of keys in the hash
-	// table. The table contains all keys of the view, and possibly newer keys.
+	// Write an upper bound for the number of keys in the snapshot. The key count of the hash table is such a bound, because the table
+	// contains all these keys and possibly newer ones.
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.store.hash.keys.Load()))
 	e.write(header)
 	v.store.tree.walk(nil, []byte{0}, func(b *leafKeys) bool {
@@ -156,8 +156,8 @@ func (e *snapshotWriter) collectVersions(b *leafKeys) {
 		e.chains[i] = e.chains[i][:0]
 		at[i] = s.key(b.refs[i]).newest()
 	}
-	// Read one version of each key per round, so that the CPU can overlap the cache misses. With many old versions, this makes
-	// snapshots three times as fast.
+	// Each iteration reads one more version of every key. Alternating between the keys lets the CPU overlap the cache misses, which
+	// makes a snapshot with many old versions three times as fast.
 	for more := true; more; {
 		more = false
 		for i, r := range at[:b.n] {

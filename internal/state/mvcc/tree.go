@@ -38,8 +38,8 @@ const (
 	levelShift       = 40 // inner nodes: level, 1 is directly above the leaves
 	comparePrefixBit = 1 << 20
 
-	// A tree node that shrinks below the minimum is merged with a neighbor, unless the result would exceed the maximum. The first pair
-	// counts the keys of a leaf, and the second the children of an inner node.
+	// A leaf with fewer than minLeafItems keys is merged with a neighbor if the result has at most maxMergedItems keys. minChildren and
+	// maxMergedChildren are the corresponding limits for inner nodes.
 	minLeafItems, maxMergedItems   = 5, 12
 	minChildren, maxMergedChildren = 10, 26
 )
@@ -73,8 +73,8 @@ type tree struct {
 func permCount(p uint64) int     { return int(p & 15) }
 func permAt(p uint64, i int) int { return int(p >> (4 + 4*i) & 15) }
 
-// permInsert inserts the key leaf.refs[place] at position i of a leaf's sort order. It takes and returns the order in the encoding of
-// leaf.perm.
+// permInsert returns the permutation p with the array index "place" inserted at position i. A permutation lists the indexes of
+// leaf.refs in key order; see leaf.perm.
 func permInsert(p uint64, i, place int) uint64 {
 	low := uint64(1)<<(4+4*i) - 1
 	return (p&low | p&^low<<4 | uint64(place)<<(4+4*i)) + 1
@@ -230,7 +230,7 @@ func (t *tree) descend(key []byte, stop ref, p *path) {
 		r = n.child(i)
 		p.depth = d + 1
 	}
-	// If the walk has ended early, this is an inner node.
+	// If the descent has ended at the node "stop", r is that inner node and not a leaf.
 	p.leaf = r
 }
 
@@ -336,7 +336,8 @@ type nodeChange struct {
 	nodes [2]ref
 	// sep is the separator key between the new nodes, if there are two.
 	sep ref
-	// The number of undeleted keys in each new node. It is ignored when one node replaces one node.
+	// The field live counts the undeleted keys under each new node. The counts are not needed if a single new node replaces a single
+	// old one.
 	live [2]uint32
 }
 

@@ -53,7 +53,8 @@ func (t *tree) moveLeaf(r ref) bool {
 // moveInner moves an inner node of the tree to newly allocated memory. It returns false if it cannot.
 func (t *tree) moveInner(r ref) bool {
 	n := t.inner(r)
-	// Give up on a node with a single child. It has no separator key, and the search for its parent needs one.
+	// A node with a single child cannot be moved. Finding a node's parent requires one of the node's separator keys, and this node has
+	// none.
 	if n.count() < 2 {
 		return false
 	}

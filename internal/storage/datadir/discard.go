@@ -40,16 +40,16 @@ func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err e
 	return Replace(fsys, dir)
 }
 
-// markPrefix is the name prefix of an empty marker file. The file shows that the data in its directory was discarded automatically; see
-// [MarkAutomatic]. The cluster ID and the member's new ID follow the prefix.
+// markPrefix starts the name of the empty file with which [MarkAutomatic] marks a discarded data directory. The rest of the name
+// consists of the cluster ID and the member's new ID.
 const markPrefix = "superseded-"
 
 func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic marks a directory of old data as discarded without an operator. The member may later delete only directories with this
-// mark. The last argument is the member's new ID.
+// MarkAutomatic marks an old data directory as discarded automatically, rather than by an operator. A member may delete old data only
+// if it has this mark. The parameter successor is the member's new ID.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {

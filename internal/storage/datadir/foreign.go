@@ -37,7 +37,8 @@ func CheckForeign(fsys vfs.FS, dir string) error {
 // provesUse reports whether a file with this name identifies its directory as a Concord data directory.
 func provesUse(name string) bool {
 	switch name {
-	// "wal" or "snap" is enough even without member.json. The member reports the missing file at startup.
+	// A "wal" or "snap" entry identifies a data directory even if member.json is missing. The member reports the missing file at
+	// startup.
 	case "LOCK", memberfile.Name, memberfile.Name + ".tmp", "wal", "snap", BuildingDir, CompleteDir, InstallingDir:
 		return true
 	}

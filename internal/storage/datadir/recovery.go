@@ -94,8 +94,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	// Clear the old cluster's flags in member.json before moving the snapshot. The move completes the recovery, so after a crash nobody
-	// would come back to clear them.
+	// Clear the obsolete flags in member.json first. Once the snapshot is installed, the recovery counts as complete, so a restart
+	// after a crash would skip this step.
 	if err := clearOldClusterFlags(fsys, dir); err != nil {
 		return err
 	}

@@ -116,7 +116,8 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 		if err := moveFiles(fsys, dir, filepath.Join(dir, replacedDir), data); err != nil {
 			return "", err
 		}
-		// Record that all data files in dir are new from now on. After a crash, their names would not tell old from new.
+		// Rename the staging directory to record that all old data files have left dir. Old and new files can have the same names, so a
+		// recovery after a crash could not otherwise tell them apart.
 		if err := renameStage(fsys, dir, CompleteDir, InstallingDir); err != nil {
 			return "", err
 		}
@@ -235,7 +236,8 @@ func CheckInterrupted(fsys vfs.FS, dir string) error {
 		return nil // the caller reports an error when it opens the directory
 	}
 	dir = filepath.Clean(dir)
-	// Older releases built the new data in one of these directories, and then renamed it to dir.
+	// Look for a replacement data directory that was never renamed to dir. Older releases built the replacement under one of these
+	// names.
 	for _, created := range []string{dir + ".tmp", dir + ".aside-1", dir + ".aside-2"} {
 		names, _ := fsys.ReadDir(created)
 		isNewData := created == dir+".tmp" || slices.Contains(names, "BUILDING")

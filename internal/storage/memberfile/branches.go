@@ -27,15 +27,14 @@ type Branches struct {
 	// Others lists former members that a disaster recovery has excluded from this cluster, but that have responded since then. They
 	// show that the cluster has split into two independent parts.
 	Others []Other `json:"others,omitempty"`
-	// Discardable allows --rejoin to discard this member's data at the next start. The member sets it when it finds that a disaster
-	// recovery has split the cluster in two.
+	// Discardable is true if the next start may use --rejoin to discard this member's data, because a disaster recovery has split the
+	// cluster.
 	//
-	// A member that already runs with --rejoin does not set it: a forgotten flag must not cause data loss.
+	// Discardable stays false while the member already runs with --rejoin, so that a forgotten flag cannot cause data loss.
 	Discardable bool `json:"discardable,omitempty"`
-	// Keepable allows --keep-data to take effect at the next start. The member sets it when it finds that a disaster recovery has split
-	// the cluster in two.
+	// Keepable is true if the next start may use --keep-data to resolve a split of the cluster after a disaster recovery.
 	//
-	// A member that already runs with --keep-data does not set it, because the operator may just have forgotten to remove the flag.
+	// Keepable stays false while the member already runs with --keep-data, so that a forgotten flag does not decide which data is kept.
 	Keepable bool `json:"keepable,omitempty"`
 }
 
@@ -86,7 +85,8 @@ func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recove
 	if n == 0 {
 		return b.Recoveries
 	}
-	// Only the newest recovery can be unfinished. It finishes by removing the other members.
+	// Check only the last recovery, because all earlier ones have finished. A recovery is finished once the members in its Removed list
+	// have been removed from the cluster.
 	last := &b.Recoveries[n-1]
 	removesMembersHere := last.Member == self && len(last.Removed) > 0
 	if removesMembersHere && !removed(last.Removed[0]) {

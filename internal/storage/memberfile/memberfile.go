@@ -240,8 +240,8 @@ func Save(fs vfs.FS, dir string, f File) error {
 	f.LossIsFinal = f.LogLost
 	err := replace(fs, dir, f)
 	if err == nil && f.DataMismatch {
-		// Save twice, so that the previous version has the flag too. A member falls back to that version if member.json is damaged.
-		// Without the flag, it could then discard writes that no other member has.
+		// Save again, so that the fallback copy of member.json also has DataMismatch set. A member that fell back to a copy without
+		// this flag could discard writes that no other member has.
 		err = replace(fs, dir, f)
 	}
 	if err != nil {

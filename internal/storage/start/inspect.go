@@ -51,8 +51,8 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 
 // wasUsed reports whether the data directory has ever belonged to a cluster.
 func wasUsed(fsys vfs.FS, dir string, previous memberfile.File) (bool, error) {
-	// Check the content of the previous member.json. Its mere existence proves nothing, because a crash during the first start can
-	// leave it behind.
+	// Look in the previous member.json for evidence that the directory has belonged to a cluster. It is not enough that the file
+	// exists, because a crash during the first start can leave it behind.
 	if previous.ClusterID != 0 || hasDiscarded(previous) {
 		return true, nil
 	}

@@ -17,7 +17,7 @@ type Facts struct {
 	// branches.json records this. If that file is unreadable, Conflict is true too.
 	Conflict bool
 	// Discardable is true if Options.Rejoin may discard the member's data after the cluster has split. It is false if Rejoin was
-	// already on when the split was detected: a forgotten option must not cause data loss.
+	// already on when the split was detected, because the operator may just have forgotten to turn it off.
 	Discardable bool
 
 	// The caller of Inspect adds the following facts.
@@ -150,7 +150,8 @@ func (f Facts) mayBeUnique() bool { return f.File.DataMismatch || f.Conflict }
 func stateOf(f Facts, o Options) State {
 	file := f.File
 	knownToDiffer := file.DataMismatch || f.Discardable
-	// Keep the checks for data loss before Intact and the final New. Otherwise a member that has lost data could run under its old ID.
+	// The order of the cases matters: those that detect data loss must come before those that let an existing member start normally.
+	// Otherwise a member that has lost data could run under its old ID.
 	switch {
 	case f.Identity == Missing && !f.Used:
 		return New
@@ -199,7 +200,8 @@ func actionFor(s State, f Facts, o Options) Action {
 	case OtherOwner:
 		return Refuse // also with Rejoin, which would discard the intact data of another member
 	}
-	// In all remaining states of the data directory, the member cannot use its own data and must get the data from another member.
+	// At this point, the member has no usable data and needs a copy from another member. Without peers it cannot get one, so it must
+	// not start.
 	if !o.HasPeers {
 		return Refuse
 	}

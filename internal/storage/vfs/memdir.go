@@ -43,7 +43,7 @@ func (p place) entry() entry {
 	return p.dir.current[p.name]
 }
 
-// binding is a change of one name in a directory: the name refers to a new file or directory, or the name is removed.
+// binding makes a name in a directory refer to a file or subdirectory. Binding a name to the zero entry removes the name.
 type binding struct {
 	at place
 	to entry

@@ -184,7 +184,8 @@ func (u undo) slice(lo, hi int64) undo {
 // write survives.
 func (n *inode) crash(rng *rand.Rand, keep float64) {
 	kept := make(map[int64]bool)
-	// In each sector, revert the writes from newest to oldest until one survives.
+	// Undo the unsynced writes from newest to oldest. Once a write is randomly chosen to survive in a sector, all older writes to that
+	// sector survive too.
 	for _, u := range slices.Backward(n.undo) {
 		for lo := u.off; lo < u.off+u.n; {
 			hi := min(u.off+u.n, (lo/SectorSize+1)*SectorSize)

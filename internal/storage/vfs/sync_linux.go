@@ -19,7 +19,7 @@ func disableCopyOnWrite(f *os.File) {
 		return
 	}
 	const noCopyOnWrite = 0x00800000 // FS_NOCOW_FL in linux/fs.h
-	// Ignore errors, because the file is usable either way.
+	// Set the file's no-copy-on-write flag. Ignore errors, because the file is also usable without the flag.
 	if flags, err := unix.IoctlGetInt(int(f.Fd()), unix.FS_IOC_GETFLAGS); err == nil {
 		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, flags|noCopyOnWrite)
 	}

@@ -29,7 +29,8 @@ func (l *Log) Append(batches ...Batch) error {
 	// Keep one sector free for a truncation record, so that the log can be truncated even on a full disk.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
-		// Keep extra sectors free for a snapshot record. The new entries cannot be truncated without one.
+		// Keep more sectors spare when appending entries. To truncate these entries later, the log must first have room to record a
+		// snapshot.
 		spare = 4
 	}
 	if err := l.beginWrite(size, spare); err != nil {
@@ -115,7 +116,8 @@ func (l *Log) beginWrite(size, spare int64) error {
 	// Besides the log entries, a write can contain five control records: begin, base, snapshot, state and commit. This constant is
 	// their maximum total size in bytes.
 	const fixed = 5 * maxRecordSize
-	// Request one sector more than the write needs, because checkLength expects an unwritten sector at the end of each segment.
+	// Convert the size of the write to sectors. Add one sector to round up, and another because each segment must end with an unwritten
+	// sector; see checkLength.
 	sectors := (size+fixed)/payloadSize + 2
 	seg, sector := l.current, l.current.used.Load()
 	if sector+sectors+spare > seg.sectors() || l.isDamaged(seg) {
@@ -191,7 +193,7 @@ func (l *Log) commitWrite() error {
 func (l *Log) fail(err error) error {
 	reason := ErrFailed
 	if vfs.IsNoSpace(err) {
-		// A full disk is not final: ensureWritable can make the log usable again.
+		// Report a full disk as ErrNoSpace, because the log can recover from this failure; see ensureWritable.
 		reason = ErrNoSpace
 	}
 	l.err = fmt.Errorf("%w: %w", reason, err)

@@ -64,7 +64,7 @@ func (l *Log) AbandonDeleted(dir string) bool {
 	p := l.preparer.Load()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Include the preallocated segments, because they were probably deleted too.
+	// Mark all segments as damaged, even the preallocated ones. They were probably deleted along with the current segment.
 	l.markDamaged(p.nextNumber - 1)
 	return true
 }
@@ -114,7 +114,7 @@ func (l *Log) Overwritten(dir string) bool {
 	const sampleSectors = 128
 	newest := seg.newestWrite.Load()
 	previous := seg.sampledWrite.Swap(newest)
-	// Check only two samples: the newest write, and the place where the previous call stopped.
+	// Verify only two short runs of sectors, not the whole file: one where the previous call stopped, and one at the newest write.
 	for _, first := range slices.Compact([]int64{previous, newest}) {
 		end := min(first+sampleSectors, newest) + 1
 		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), end, io.Discard)

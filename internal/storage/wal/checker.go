@@ -15,7 +15,7 @@ type writeChecker struct {
 	lowest, highest     uint64 // lowest and highest index in this write
 }
 
-// endEntries ends a run of new log entries, if there is one. It appends an operation that records the log's new last index.
+// endEntries appends to ops an update of the log's last index, if w has checked new log entries since the previous such update.
 func (w *writeChecker) endEntries(ops []op) []op {
 	if w.lastPending {
 		ops = append(ops, op{kind: kindCommit, position: Position{Index: w.last}})

@@ -35,8 +35,8 @@ func (r endRecord) encode() []byte {
 	return sector
 }
 
-// readEndRecord reads the file named "end", which identifies a write that the log must contain. It returns nil if the file is missing
-// or invalid.
+// readEndRecord reads the file named "end", which says how far the log is known to be durable. It returns nil if the file is missing or
+// invalid.
 func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
 	path := filepath.Join(dir, endName)
 	file, err := fsys.OpenFile(path, os.O_RDONLY)
@@ -119,8 +119,8 @@ func (f *recovery) checkLength(seg *segment) error {
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1
-	// Accept the segment even if it does not end with an unwritten sector. A very large first write extends the file, and a crash can
-	// undo that extension.
+	// Skip the truncation check, which expects an unused sector at the end of the file. A very large first write has to grow the file,
+	// so after a crash that sector can be missing even without damage.
 	if hasNoCompleteWrite || filledByFirstWrite {
 		return nil
 	}
@@ -188,8 +188,8 @@ func (l *Log) openEndFile() error {
 			return err
 		}
 	}
-	// Do not record where this log ends if its current segment file was deleted or replaced. The directory may now hold a different
-	// log. A wrong end position would make that log look damaged.
+	// Check that the current segment file is still in the directory. If it is not, the directory may now hold a different log, which
+	// would look damaged if we saved this log's end position there.
 	err := l.findFile(l.current.path, l.current.file)
 	if lostName(err) {
 		return nil

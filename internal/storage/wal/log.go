@@ -28,8 +28,8 @@ type Log struct {
 	baseMoved bool     // index.base has changed since the last base record
 	// failedAppend is the sequence number of the log write that failed because the disk was full; 0 means none.
 	failedAppend uint64
-	// alreadyAppended is true if reopen has found that the failed write is nevertheless complete on disk. When the caller
-	// then repeats the Append, nothing is written.
+	// alreadyAppended is true if an Append has failed, but its data turned out to be complete on disk when the log was reopened. The
+	// caller's retry of that Append then writes nothing.
 	alreadyAppended bool
 	lastSync        time.Duration
 	end             endRecord // describes the last durable write

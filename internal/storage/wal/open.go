@@ -39,7 +39,8 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	}
 	l := &Log{fs: fs, dir: dir, options: o, readBuffers: make(chan []byte, pooledBuffers), index: f.index}
 	if f.lastUsed >= 0 {
-		// Call endAt before f.repair. endAt needs the real size of the segment file, and f.repair can reduce segment.size.
+		// Compute the end of the log before calling f.repair. endAt needs the real size of the segment file, and f.repair can set
+		// segment.size to a smaller value.
 		l.end = endAt(f.segments[f.lastUsed], f.seq)
 	}
 	if err := f.repair(); err != nil {
@@ -87,8 +88,8 @@ func (f *recovery) repair() error {
 	if err := f.fs.SyncDir(f.dir); err != nil {
 		return fmt.Errorf("sync log directory: %w", err)
 	}
-	// After a torn write, continue in a new segment. Erasing the write would be unsafe: after a failed sync and a power failure, its
-	// sectors could reappear and look like damage.
+	// If the last write is torn (incomplete), leave it in place and continue in a new segment. Erasing it is unsafe: if the erasure
+	// failed to sync, a power failure could bring back old sectors, which would look like corruption.
 	if f.torn {
 		for _, seg := range f.segments[f.lastUsed : f.lastTouched+1] {
 			seg.size = seg.used.Load() * sectorSize // no free sectors, so the next write takes a new segment
@@ -103,7 +104,8 @@ func (f *recovery) persistLastWrite() error {
 	if !vfs.IsNoSpace(err) || !f.hasReserve {
 		return err
 	}
-	// On a copy-on-write file system, even overwriting needs free space. Delete the file that reserves disk space, and retry.
+	// Delete the reserve file to free disk space, and retry the write. On a copy-on-write file system, even overwriting needs free
+	// space.
 	f.hasReserve = false
 	if err := f.fs.Remove(filepath.Join(f.dir, reserveName)); err != nil {
 		return err

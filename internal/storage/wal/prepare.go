@@ -58,7 +58,7 @@ type preparer struct {
 	stop       bool
 	err        error
 
-	// These fields set the pace: zeros are written twice as fast as the log fills its current segment.
+	// These fields track how fast the log fills its current segment. The next segment is pre-filled with zeros at twice that speed.
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
 	// Zero-filling of the next segment pauses until the current segment is fuller than this; 0.25 means 25% full. See
@@ -290,7 +290,8 @@ func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 		if err != nil {
 			return err
 		}
-		// A new file may be left partly filled. A reused file must be filled completely, to erase its old data.
+		// When in a hurry, skip writing the remaining zeros. This is not allowed for a reused file, because the zeros must erase its
+		// old data.
 		if hurry && !hasOldData {
 			return nil // allocated blocks also read as zeros
 		}
@@ -335,7 +336,7 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	return p.urgent > 0 || p.averageWrite >= largeWrite, nil
 }
 
-// canWait reports whether the current segment has so much free space that the next one need not be filled with zeros yet. The caller
+// canWait reports whether preparing the next log segment can wait, because the current segment still has enough free space. The caller
 // holds mu.
 func (p *preparer) canWait() bool {
 	return p.currentSize > 0 && float64(p.currentUsed)/float64(p.currentSize) <= p.zeroAt
@@ -381,7 +382,8 @@ func (p *preparer) take(sectors int64) (*segment, error) {
 	return seg, nil
 }
 
-// takeIntact is like take, but also repairs the segment's file if another program has changed it.
+// takeIntact returns a segment with space for the given number of sectors, like [preparer.take]. It also repairs the segment's file if
+// another program has changed it.
 func (p *preparer) takeIntact(sectors int64) (*segment, error) {
 	seg, err := p.take(sectors)
 	if err != nil {
@@ -514,7 +516,8 @@ func (p *preparer) removeFiles(segs []*segment) error {
 
 // wantsToRecycle reports whether the file of an obsolete segment should be reused for the next segment. The caller holds mu.
 func (p *preparer) wantsToRecycle(seg *segment) bool {
-	// A reused file must be filled with zeros. That pays off only if a new file would be filled with zeros too.
+	// Check whether new segment files are being pre-filled with zeros. Reusing a file pays off only then, because its old data must
+	// always be overwritten with zeros.
 	writesZeros := !p.options.Synchronous && p.averageWrite < largeWrite
 	return writesZeros && p.recycled == "" && seg.size == p.nextSize
 }

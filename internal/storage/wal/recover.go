@@ -260,7 +260,8 @@ func (f *recovery) checkTail(buf []byte) error {
 	return nil
 }
 
-// addGap adds a hint to a CorruptError: the position of the first unwritten sector, where the damage may really begin.
+// addGap adds the position of the first unwritten sector (the gap) to a CorruptError. The damage may begin at that sector, before the
+// place where it was detected.
 func (f *recovery) addGap(err error) error {
 	var c *CorruptError
 	if f.gap != "" && errors.As(err, &c) {

@@ -52,7 +52,8 @@ func (p *preparer) useReserve() (*segment, error) {
 	seg, err := p.publishReserve(f, path)
 	switch {
 	case vfs.IsNoSpace(err):
-		// With copy-on-write or a disk quota, even a preallocated file can lack space. Delete the file to free some.
+		// Delete the file to free disk space. Although it was preallocated, writing to it can still run out of space on a copy-on-write
+		// file system or under a disk quota.
 		err = errors.Join(err, f.Close(), p.fs.Remove(path))
 	case err != nil:
 		return nil, errors.Join(err, f.Close())
@@ -70,7 +71,8 @@ func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Extend the reserve file if a crash has left it too short. Open would report a short segment as damaged.
+	// Extend the preallocated file if a crash has left it too short. It is about to become a log segment, and [Open] reports a short
+	// segment as damaged.
 	if allocated < size {
 		if err := f.Allocate(0, size); err != nil {
 			return nil, err

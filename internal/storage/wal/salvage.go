@@ -42,8 +42,8 @@ type salvage struct {
 	logCommit uint64
 	// committed is how many of the salvaged log entries are known to be committed. These are entries[:committed].
 	committed uint64
-	// replacedStart is true while the log disagrees with the requested start position: it has another term at that index. No entries
-	// are collected meanwhile.
+	// replacedStart is true while the log's entry at the start index is replaced by one with a different term than requested. No
+	// entries are salvaged meanwhile.
 	replacedStart bool
 }
 
@@ -191,11 +191,11 @@ func (s *salvage) addReset(at Entry) {
 	switch {
 	case count > uint64(len(s.entries)): // the snapshot is after all collected entries
 	case s.entries[count-1].Term == at.Term:
-		// The collected entries match the snapshot. Drop only those after it.
+		// The snapshot and the salvaged entry at its index have the same term. Keep the entries up to and including that index.
 		s.keep(count)
 		s.inSync = true
 	default:
-		// The entry at the snapshot's index has a different term, so drop that entry too.
+		// The snapshot and the salvaged entry at its index have different terms. Keep only the entries before that index.
 		s.keep(count - 1)
 	}
 }
@@ -224,8 +224,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// Append the entry only if it is sure to follow the previous one, which a skipped, damaged write could have replaced. A replacement
-	// is ruled out if the previous entry is committed or has the same term.
+	// Append the entry only if the previous entry is still valid; a damaged part of the log might have overwritten it. It is valid if
+	// it is committed, or if the same leader created both entries.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

@@ -27,8 +27,8 @@ type segment struct {
 	used atomic.Int64
 	// newestWrite is the number of the sector at which the newest write to this segment starts, or 0 if there was no write since Open.
 	newestWrite atomic.Int64
-	// sampledWrite is the sector at which [Log.Overwritten] starts its next check for lost writes. Each check sets sampledWrite to
-	// newestWrite.
+	// sampledWrite is the value that newestWrite had when [Log.Overwritten] last checked the segment for lost writes. The next check
+	// starts at this sector.
 	sampledWrite atomic.Int64
 	// refs is the reference count of the file: one for the log and one for each active reader.
 	refs atomic.Int32

@@ -59,7 +59,8 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	keep := uint64(0) // last segment to retain
 	damaged, _ := parseSegmentName(filepath.Base(damage.File))
 	writesWereRead := f.lastUsed >= 0
-	// Check that the log's first segment file exists. Without it, the later segments are useless, and no part of the log can be kept.
+	// Check that the beginning of the log exists. If the damaged segment precedes the first one on disk, the beginning is missing, and
+	// no part of the log can be kept.
 	hasBeginning := writesWereRead && damaged >= f.segments[0].header.number
 	switch {
 	case hasBeginning && f.segments[f.lastUsed].hasWrites():
@@ -81,8 +82,8 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	return f.fs.SyncDir(f.dir)
 }
 
-// clearTail cuts the segment off after its last complete write, appends a few zeroed sectors, and syncs the file. The zeros are needed
-// because checkLength expects an unwritten sector at the end.
+// clearTail cuts the segment off after its last complete write, appends a few zeroed sectors, and syncs the file. Without the zeros,
+// checkLength could report the file as truncated.
 func (s *segment) clearTail() error {
 	end := s.used.Load() * sectorSize
 	if err := s.file.Truncate(end); err != nil {

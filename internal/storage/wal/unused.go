@@ -2,11 +2,11 @@ package wal
 
 import "bytes"
 
-// restoreUnused repairs a prepared segment that the log has not used yet, in case another program has changed the file.
-// Such a segment consists of its header and zeros. An intact file is only read, so a crash in this function cannot damage it.
+// restoreUnused resets a preallocated, unused log segment to its header followed by zeros, in case another program has changed the
+// file. It does not write to an intact file, so a crash cannot damage one.
 //
-// Call it only just before the first write to the segment. At any other time, it could needlessly erase the entries of a second
-// process that shares the file.
+// Call it only just before the first write to the segment. If a second process is using the same file, an earlier call could needlessly
+// erase that process's entries.
 func (s *segment) restoreUnused() error {
 	size, err := s.file.Size()
 	if err != nil {

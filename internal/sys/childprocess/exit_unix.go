@@ -61,7 +61,8 @@ func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 		case <-ticker.C:
 		}
 		n, err := unix.Poll([]unix.PollFd{{Fd: 1, Events: unix.POLLOUT}, {Fd: 2, Events: unix.POLLOUT}}, 0)
-		// Never exit while a child process runs. TryLock fails during that time.
+		// Count the output as blocked only if no child process is running, because this process must not exit before its child. A
+		// running child makes TryLock fail.
 		if err == nil && n < 2 && running.TryLock() {
 			running.Unlock()
 			blocked++

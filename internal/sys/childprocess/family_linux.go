@@ -46,10 +46,10 @@ func (f *family) members() ([]processInfo, bool) {
 	members := withDescendants(all, func(p processInfo) bool {
 		return p.group == f.group || f.unrelated != nil && p.parent == self && !f.unrelated[p.group] || p.hasVariable(f.marker)
 	})
-	// Omit the zombies of other parents, because many containers never reap them.
+	// Omit zombie processes that are not our own children, because in many containers nobody ever reaps them.
 	//
-	// This process's own zombies stay in the list until it reaps them. That makes the caller scan again, and find anything that they
-	// forked just before they died.
+	// Keep our own zombie children until we reap them. While they are listed, the caller scans again, and so finds any process that
+	// they forked just before they died.
 	return slices.DeleteFunc(members, func(p processInfo) bool {
 		// Ignore daemons of other users. This process has no permission to kill them, so it would wait forever for their exit.
 		return p.zombie && p.parent != self || p.group != f.group && syscall.Kill(p.id, 0) != nil
@@ -83,8 +83,8 @@ func (f *family) allEnded() bool {
 // hidesSuspension reports whether a descendant of the child seems to be suspended, waiting for the terminal. wait4(2) cannot tell,
 // because it sees only the direct child.
 func (f *family) hidesSuspension() bool {
-	// SIGTTIN normally suspends the whole group, and wait4(2) then reports the child. So search the descendants only if the child
-	// ignores or catches SIGTTIN, as timeout(1) does.
+	// Look at the descendants only if the child ignores or catches SIGTTIN, as timeout(1) does. Any other child is suspended together
+	// with the rest of its process group, and wait4(2) reports that.
 	if program, ok := readProcess(strconv.Itoa(f.group)); !ok || !program.handlesTTIN {
 		return false
 	}

@@ -17,8 +17,8 @@ type family struct {
 	// marker is an environment variable (NAME=VALUE) that identifies the child process and its descendants. No other process has it. It
 	// can be empty.
 	marker string
-	// unrelated lists the process groups that are known not to descend from the started program. This process adopts the program's
-	// orphans, so a child in any other group counts as such an orphan. A nil map turns this rule off.
+	// unrelated contains the process groups that are known not to descend from the started program. Children of this process in any
+	// other group are taken to be orphans adopted from the program. If the map is nil, no child is taken to be such an orphan.
 	unrelated map[int]bool
 }
 

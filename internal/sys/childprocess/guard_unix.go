@@ -30,8 +30,8 @@ type guard struct {
 }
 
 const (
-	// markerVariable is the environment variable that passes family.marker to the watchdog process ([guard]). The watchdog uses it to
-	// find the processes to kill.
+	// markerVariable is the environment variable that tells the watchdog process ([guard]) which processes to kill. Its value is
+	// family.marker, an entry that these processes have in their environment.
 	markerVariable = "MARKER"
 	// messageSize is the size in bytes of a message to the watchdog process: a process group and a deadline. It is small enough for an
 	// atomic write to a pipe.
@@ -41,9 +41,10 @@ const (
 	guardPrecision = time.Millisecond
 )
 
-// guardArgs is the command line of the watchdog process; see [guard].
-//   - The name avoids the word "concord", so that 'pkill -f concord' spares the watchdog.
-//   - The flag makes a test binary that lacks [RunGuard] fail, instead of running all its tests again.
+// guardArgs is the command line of the watchdog process; see [guard]. It avoids the word "concord", so that 'pkill -f concord' spares
+// the watchdog.
+//
+// If a test binary does not call [RunGuard], the unknown flag --guard makes it exit instead of running all its tests again.
 var guardArgs = []string{"lock-guard", "--guard"}
 
 // guardAvailable is true once this program has called [RunGuard]. Only such a program can start a copy of itself as a watchdog process

@@ -13,8 +13,8 @@ import (
 
 // These variables are global, because signal handlers and child processes belong to the whole operating system process.
 var (
-	// This pointer is nil until main calls NotifyContext. From then on, all child processes must be started through this package, so
-	// the package can safely adopt orphans and reap any child.
+	// The variable command holds the signal state of the CLI command. It is nil until main calls NotifyContext. From then on, this
+	// package adopts orphans and may reap any child process, so no other package may start one.
 	command atomic.Pointer[interruption]
 	// running is locked during Run if command is set.
 	running sync.Mutex

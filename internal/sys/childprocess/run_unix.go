@@ -29,8 +29,8 @@ const (
 	// remainingTime is how long to wait after the child process has exited, before OnRemaining reports descendants that still run. Some
 	// helper processes exit just after their parent, as in Python's multiprocessing, and need no report.
 	remainingTime = time.Second
-	// signalWait is how long Run waits for a signal of its own after one has killed the child. systemd sends SIGTERM to both processes,
-	// and the stop must not look like a crash if the child gets it first.
+	// signalWait is how long Run waits, after a signal has killed the child, to see whether this process is signaled too. systemd sends
+	// SIGTERM to both processes, and the stop must not look like a crash if the child gets it first.
 	signalWait = 200 * time.Millisecond
 )
 

@@ -81,7 +81,7 @@ func assign(job windows.Handle, pid int) error {
 // RunGuard does nothing on Windows. No watchdog process is needed, because a job object kills the children when this process ends.
 func RunGuard() {}
 
-// Raise does nothing on Windows, where Ctrl-C also reaches the shell.
+// Raise does nothing on Windows. The calling shell receives Ctrl-C directly there, so this process need not pass it on.
 func (Status) Raise() {}
 
 // prepareSignals does nothing, because Run forwards no signals on Windows.

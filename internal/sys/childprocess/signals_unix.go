@@ -172,10 +172,12 @@ func (p *process) suspendSelf(by syscall.Signal) {
 	if p.Deadline == nil || p.guard != nil { // only the guard can enforce the deadline in the meantime
 		p.terminal.reclaim()
 		p.extendGuard()
-		// If only the child got the signal, suspend this process's whole group, as Ctrl-Z would.
+		// Suspend this process. If the child got the signal directly, not from this process, also suspend the rest of our process
+		// group, as Ctrl-Z would.
 		suspendProcess(by, !p.suspending, p.signals)
 	}
-	// Set a timer that resumes the suspended child if no SIGCONT arrives. Only a shell with job control would send that signal.
+	// Resume the suspended child after maxPoll, even if this process receives no SIGCONT. Without a shell that has job control, that
+	// signal never comes.
 	p.resume = time.After(maxPoll)
 }
 

@@ -66,14 +66,15 @@ func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal)
 	}
 	restoreDefault(s)
 	defer catchSuspension(signals)
-	// Block the signal, send it to this thread, and unblock it. Unblocking delivers it at once, so the function cannot return before
-	// the process is suspended.
+	// Send the stop signal to this thread while the signal is blocked. The kernel delivers it as soon as it is unblocked, so this
+	// function cannot return before the process is suspended.
 	var blocked, before unix.Sigset_t
 	blocked.Val[0] = 1 << (s - 1)
 	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &before)
 	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s)
 	if wholeGroup {
-		// This process is in the group, so it gets the signal twice. That is harmless, because SIGCONT discards pending stop signals.
+		// Send the stop signal to the whole process group. This process has already signaled itself, but it stops only once, because
+		// SIGCONT discards pending stop signals.
 		_ = unix.Kill(0, s)
 	}
 	// The process is suspended here. In an orphaned process group, the kernel discards the signal instead.

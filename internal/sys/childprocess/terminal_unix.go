@@ -66,15 +66,16 @@ func (t *terminal) isShared() bool {
 			return true
 		}
 	}
-	// If standard input is not the terminal, a script may have started this process in the background.
+	// Check whether standard input is the terminal. If it is not, this process may be running in the background of a script that still
+	// uses the terminal.
 	_, err := foregroundGroup(0)
 	return err != nil
 }
 
 func (t *terminal) isLent() bool { return t != nil && t.lent }
 
-// checkLent updates t.lent, which says that this process has put its child in the terminal's foreground. The shell can take the
-// foreground back at any time, for example after SIGSTOP.
+// checkLent checks whether the terminal is still lent to the child, that is, whether the child is still in the foreground, and updates
+// t.lent. The shell can take the terminal back at any time, for example after SIGSTOP.
 func (t *terminal) checkLent(group int) {
 	if !t.isLent() {
 		return

@@ -29,7 +29,7 @@ var (
 // Environment variables that configure a member. Most settings are not listed here; [OfSetting] returns the names of their variables.
 var (
 	Config = define("CONCORD_CONFIG")
-	// Other CLI commands read the following variables too.
+	// The following variables are read by CLI commands as well as by a member.
 	Cluster             = define("CONCORD_CLUSTER")
 	Secret              = define("CONCORD_SECRET")
 	SecretFile          = define("CONCORD_SECRET_FILE")

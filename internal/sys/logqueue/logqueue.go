@@ -49,7 +49,8 @@ func Flush(l *slog.Logger) {
 	if drained == nil {
 		return
 	}
-	// Count the timeout from the start of the current write, so that a stuck output does not delay every call of Flush again.
+	// Wait until the log queue is empty, but at most flushTimeout from the start of the current write. If that write is stuck, later
+	// calls of Flush thus return at once.
 	select {
 	case <-drained:
 	case <-time.After(flushTimeout - time.Since(busySince)):

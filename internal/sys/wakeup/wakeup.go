@@ -13,6 +13,7 @@ func delay(now time.Time, interval time.Duration) time.Duration {
 	if wait := now.Truncate(interval).Add(interval).Sub(now); wait > interval/16 {
 		return wait
 	}
-	// The timer may have fired slightly early. Sleep for a whole interval, so that the task does not run twice in a row.
+	// The next multiple of interval is very close, perhaps because the last timer fired slightly early. Sleep for a whole interval
+	// instead, so that the task does not run again at once.
 	return interval
 }

@@ -120,8 +120,8 @@ func (e *Events) CountCall(a observe.API) {
 	}
 }
 
-// countPhases adds the duration of each phase of an applied write. A phase whose end is
-// unknown (0) is counted as a part of the next phase.
+// countPhases records in e.phases how long each phase of a write took, such as waiting in the queue or for the commit. A phase whose
+// end time is unknown (0) is counted as part of the next phase.
 func (e *Events) countPhases(a *observe.API) {
 	p, start := &a.Phases, time.Duration(0)
 	for i, end := range [...]time.Duration{p.Queued, p.Logged, p.Committed, p.Applied, a.Duration} {
@@ -179,8 +179,8 @@ func (e *Events) membership(m observe.Membership) {
 	e.countKind(membersAdded, int(m.Kind), int(observe.MemberDemoted))
 }
 
-// countKind counts one event, and ignores unknown kinds. The first argument is the index in e.counters for kind 1. The last is the
-// highest known kind.
+// countKind increments the counter for the given kind of event. Kinds are numbered from 1, and their counters start at
+// e.counters[first]. A kind outside the range [1, last] is ignored.
 func (e *Events) countKind(first, kind, last int) {
 	if kind >= 1 && kind <= last {
 		e.counters[first+kind-1].Add(1)

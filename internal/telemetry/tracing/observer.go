@@ -55,8 +55,8 @@ func (t *Tracer) recordCall(e observe.API) {
 	}
 	ctx := trace.ContextWithSpanContext(context.Background(), unpack(&e.Trace))
 	ctx = t.record(ctx, e.Name(), e.Start, e.Duration, attributes...)
-	// Record the first and the last span of a write: waiting in the queue, and answering the caller. recordProposal records the spans
-	// in between.
+	// If the call was a write that was applied, record trace spans for its first and last phases: waiting in the queue, and answering
+	// the caller. recordProposal traces the phases in between.
 	if p := &e.Phases; p.Applied != 0 {
 		t.record(ctx, "queue", e.Start, p.Queued)
 		t.record(ctx, "answer", e.Start.Add(p.Applied), p.Answered-p.Applied)

@@ -150,8 +150,8 @@ func checkRevisions(ops []Operation) error {
 		slices.Sort(revs)
 	}
 	for _, op := range ops {
-		// Skip reads that found no key. A delete operation with an unknown outcome may have removed
-		// the key.
+		// Check only the reads that found their key (Done) at a known revision. A missing key is no error, because a delete with an
+		// unknown outcome may have removed it.
 		if op.Kind != Get || !op.Answer.Done || op.Answer.Revision == 0 {
 			continue
 		}

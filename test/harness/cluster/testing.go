@@ -42,7 +42,7 @@ func StartFor(tb testing.TB, cmd *exec.Cmd) *Process {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
-		// A test that has waited for the process has already received its exit status.
+		// Terminate the process, unless the test has already waited for it to exit.
 		if !p.awaited.Load() {
 			if err := p.Terminate(); err != nil {
 				tb.Errorf("%s: %v", cmd, err)

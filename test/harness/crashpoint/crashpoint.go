@@ -89,7 +89,7 @@ func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 
 // EachOnce is a cheaper [Each] for slow tests. It tries only one kind of fault per file system call, unless -crashpoints.all is set.
 //
-// The calls may vary between runs, as long as three quarters of the planned faults are injected.
+// The test need not make the same calls in every run. EachOnce requires only that three quarters of the faults can be injected.
 func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	each(t, minCalls, test, *all)
@@ -122,8 +122,8 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 			}
 		}
 	}
-	// Goroutine scheduling makes the file system calls vary between runs. So tolerate some runs that never make the call at which their
-	// fault was planned.
+	// Require that three quarters of the runs have reached the file system call that was meant to fail. Some runs miss it, because the
+	// calls depend on goroutine scheduling.
 	if reached < runs*3/4 {
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}

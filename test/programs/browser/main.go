@@ -216,8 +216,8 @@ func (p *page) show(endpoints []string, first int) {
 	list, _ := json.Marshal(members) // possible for all strings
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// One event stream of the page moves to the next member after each error. START is the index of the member that this stream tries
-	// first.
+	// Fill in the page template. MEMBERS is the list of member URLs. START is an index into that list: the event stream that tests
+	// failover connects to this member first.
 	p.text = strings.NewReplacer("MEMBERS", string(list), "START", fmt.Sprint(first)).Replace(pageText)
 }
 

@@ -70,8 +70,8 @@ func (all events) checkLock() error {
 		case late[e] || token == newest && e.client != holder:
 			return fmt.Errorf("%s with the token %d and %s with the token %d have held the lock together", e.client, token, holder, newest)
 		case token < newest:
-			// Allow one late "holds" line from a former lock holder. The client may have been suspended between verifying its lock and
-			// printing the line.
+			// Allow a former lock holder to report once more that it holds the lock. It may have been suspended between verifying its
+			// lock and printing the report.
 			late[e] = true
 		}
 	}

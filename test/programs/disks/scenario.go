@@ -131,7 +131,8 @@ func (t *test) compact(ctx context.Context) error {
 
 // checkDiskUse returns an error if the data directory is larger than docs/reference/limits.md permits.
 func (t *test) checkDiskUse() error {
-	// The size limit allows for 100 old values, because the test compacts after every 100 writes.
+	// The documented limit is three times the data plus 256 MiB, and a tenth of the disk for the change history. The data includes up
+	// to 100 old values, because the test compacts after every 100 writes.
 	const limit = 3*(keys+100)*valueSize + 256<<20 + diskSize/10
 	used, err := diskUse(filepath.Join(t.dir, "data"))
 	if err == nil && used > limit {
@@ -176,8 +177,8 @@ func (t *test) checkData(ctx context.Context) error {
 // checkHistory checks that the member has resumed recording its history of changes. Each revision must be either recorded or reported
 // as missing.
 func (t *test) checkHistory(ctx context.Context) error {
-	// Compact to make the next snapshot smaller. The member records its history of changes only while the disk has room for that
-	// snapshot.
+	// The member records its change history only while the disk has room for the next snapshot. Compact the store, so that this
+	// snapshot needs less room.
 	if err := t.compact(ctx); err != nil {
 		return err
 	}

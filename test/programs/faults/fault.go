@@ -42,8 +42,8 @@ func isSilent(kind string) bool { return kind == pauseLeader || isCut(kind) }
 // timeout. It is long enough for the election of a new leader.
 const silentDuration = 3
 
-// maxSilentOutage is how long writes are expected to fail, at most, after a member is paused or disconnected. Its unit is half an
-// election timeout.
+// maxSilentOutage is the longest expected write outage after a member is paused or disconnected. It counts half election timeouts, so 5
+// means 2.5 timeouts.
 const maxSilentOutage = 5
 
 // injectFault injects a fault under load. It waits until writes succeed and all members are

@@ -81,7 +81,7 @@ func replaces(shown []string) bool { return *update && !slices.Contains(shown, o
 func display(output string) []string { return displayed(output, os.Getenv("MANUAL_HOME")) }
 
 func (r *reader) run(s step, shown []string) ([]string, error) {
-	// Starting a server does not wait for the earlier servers to be ready, because they may need the new server for a quorum.
+	// Wait until the running servers are ready, unless this command starts another server. They may need that server for a quorum.
 	if !server.MatchString(s.command) {
 		if err := r.awaitServers(); err != nil {
 			return nil, err

@@ -14,7 +14,8 @@ import (
 type step struct {
 	line    int    // of the command, counted from 1
 	machine string // "" for the machine of the reader
-	// command is empty if the page only shows more output from the most recent command that is still running.
+	// command is the shell command to run. It is empty if this step only shows more output from the most recent command that is still
+	// running.
 	command string
 	repeat  bool // until it succeeds
 

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// faultInstances is the number of service instances in the fault test. Concord keeps crashed instances in DNS if more than half of
-	// a service fails within 10 s. The number is large enough to avoid this.
+	// faultInstances is the number of service instances in the fault test. It is large enough that no majority of them fails within 10
+	// s, which would make Concord keep the crashed instances in DNS.
 	faultInstances = 12
 	queryInterval  = 5 * time.Millisecond
 )

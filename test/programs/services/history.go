@@ -50,8 +50,8 @@ func (f fault) String() string {
 	return fmt.Sprintf("%s of n%d (leader: %t) at %s", unix.SignalName(f.signal), f.member+1, f.leader, f.began.Format(clockFormat))
 }
 
-// absence returns the period in which the fault f affects its member. DNS queries to this member may fail or return stale data in
-// this period.
+// absence returns the period in which a member is out of service because of the fault f. DNS queries to this member may fail or return
+// stale data in this period.
 func (f fault) absence() period { return period{f.began, f.current.Add(cleanLimit)} }
 
 // excuses reports whether this fault is an acceptable reason for a member's failed or stale DNS response.
@@ -167,8 +167,8 @@ func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *r
 			if slices.Contains(s.addrs, in.addr) {
 				if s.from.After(last) {
 					last, removed = s.from, s.to
-					// Take the removal time from the first DNS response that lacks the instance. Skip a response after a long pause,
-					// because it would measure the member's downtime instead.
+					// Take the removal time from the next DNS response, the first that lacks the instance. Do so only if that query
+					// followed within cleanLimit; a longer interval would measure the member's downtime instead.
 					if i+1 < len(samples) && samples[i+1].from.Sub(s.to) < cleanLimit {
 						removed = samples[i+1].to
 					}

@@ -92,7 +92,8 @@ func (t *test) restartWithGroup(ctx context.Context) error {
 
 // cutOff isolates the given members with firewall rules, and waits until they have no leader.
 func (t *test) cutOff(ctx context.Context, members ...int) error {
-	// The firewall blocks outgoing peer connections only for the member n1, regardless of which members the caller has named.
+	// Block the outgoing peer connections of the first member, n1, whichever members were requested. The loop below blocks the incoming
+	// peer connections of the requested members.
 	rules := "add table inet cut; add chain inet cut out { type filter hook output priority 0; };" +
 		"add rule inet cut out meta skgid " + firstGroup + " tcp dport " + peerPort + " drop;"
 	for _, i := range members {

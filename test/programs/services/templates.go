@@ -63,8 +63,8 @@ func (t *test) templates(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// reach waits until the proxies forward requests to the wanted instances. It reads many responses, because concurrent requests make
-	// it unpredictable which instance answers next.
+	// reach waits until the proxies forward requests to the given service instances. It samples many responses, because it cannot
+	// predict which instance a proxy picks for one request.
 	reach := func(want ...*instance) error {
 		return awaitProxies(ctx, patience, func(url string) error { return checkProxyWith(ctx, url, addrsOf(want), 40) })
 	}

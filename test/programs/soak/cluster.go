@@ -48,8 +48,8 @@ type testCluster struct {
 	root      client.Config // credentials of the first member
 	writes    cluster.Writes
 
-	// These fields count the cluster status responses that the test has verified. claimsAtRisk counts only the responses from times
-	// when the cluster could not survive another failure.
+	// claims is the number of cluster status responses that the test has verified. claimsAtRisk is how many of them arrived while the
+	// cluster could not survive another failure.
 	claims, claimsAtRisk int
 }
 

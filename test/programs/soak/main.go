@@ -34,7 +34,7 @@ import (
 
 const (
 	electionTimeout = 1500 * time.Millisecond
-	// claimDelay is how long after a failure the cluster status may still be outdated.
+	// claimDelay is how long after a failure the cluster status may still claim that a failed member is healthy.
 	claimDelay = 3 * electionTimeout
 	// progressLimit is the maximum time from a failure until writes succeed again.
 	progressLimit = 10 * electionTimeout

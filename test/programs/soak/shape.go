@@ -58,7 +58,8 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 // isLongPause reports whether the autopilot's status message announces a leadership transfer that is too far off for the test to wait
 // for.
 func isLongPause(judgement string) bool {
-	// The autopilot postpones a leadership transfer to a voter that has often failed as leader.
+	// Extract the waiting time that is left. A voter that has often failed as leader must wait before the leadership is transferred to
+	// it again.
 	_, left, _ := strings.Cut(judgement, "must wait for another ")
 	pause, _ := time.ParseDuration(left)
 	onlyVoterKnows := strings.Contains(judgement, "recently given up")

@@ -52,8 +52,8 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 	return nil
 }
 
-// withMember starts a member with the command-line arguments in "start". It then runs the given concord commands in order, and retries
-// each one until it succeeds.
+// withMember runs concord commands in order against a temporary member, and retries each one until it succeeds. The parameter start
+// holds the member's command-line arguments.
 func (t *upgradeTest) withMember(ctx context.Context, program, start string, commands []string) (err error) {
 	command := func(args string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, program, strings.Fields(args)...)

@@ -49,8 +49,8 @@ type Limits interface {
 	// LimitBody replaces r.Body with a reader that enforces the server's limits. It is for a request that contains a single message,
 	// which may have at most maxBytes bytes. The caller must call release when the request has ended.
 	LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int64) (release func())
-	// LimitStreamBody is like LimitBody, for a request that contains many messages. After reading each message, the caller must call
-	// MessageComplete on the new r.Body. The caller provides abort(), which must end the request.
+	// LimitStreamBody replaces r.Body like LimitBody, but for a request that contains many messages. The caller must call the body's
+	// MessageComplete method after reading each message. The callback abort must end the request.
 	LimitStreamBody(r *http.Request, abort func()) (release func())
 	// ResponseSentFunc returns a function that the gateway calls each time it has sent a response of a stream on the given
 	// connection. The function releases the memory that was reserved for the response.

@@ -207,8 +207,8 @@ func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
 	m, err := a.find(ctx, which.Member)
-	// Before answering "not found", wait until a majority has stored all membership changes. An earlier attempt may have just removed
-	// the member, and the client may destroy the member's data once it gets this answer.
+	// Before answering "not found", wait until a majority has stored all membership changes. A client that retries a removal takes this
+	// answer to mean that the removal is complete, and may then destroy the member's data.
 	if errors.Is(err, kv.ErrMemberNotFound) && a.caps.AwaitMemberChanges != nil {
 		err = cmp.Or(a.caps.AwaitMemberChanges(ctx), err)
 	}

@@ -132,8 +132,8 @@ func (c *JoinConfig) keysFor(token *invitation.Token) (JoinKeys, error) {
 	if err != nil {
 		return JoinKeys{}, c.keysError(err)
 	}
-	// Reject a join token that was created for an earlier CA. token.Pin is the hash of the CA. A client cannot forge it, because any
-	// change invalidates the token; see [invitation.Token.Entries].
+	// Reject a join token that was created for an earlier CA, by comparing the hashes (pins) of the CAs. A client cannot alter
+	// token.Pin without invalidating the token; see [invitation.Token.Entries].
 	if authority.Pin() != token.Pin {
 		return JoinKeys{}, kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token belongs to an authority that was replaced"), newToken)
 	}
@@ -182,7 +182,8 @@ func (c *JoinConfig) unusedEntries(ctx context.Context, token *invitation.Token)
 		if err != nil {
 			return nil, errNoMajority
 		}
-		// Count only tokens with the root role. Otherwise, any user who may create tokens (role concord:auth) could forge a join token.
+		// Accept this access token as part of the join token only if it has the root role. Otherwise, any user who may create access
+		// tokens (role concord:auth) could forge a join token.
 		if d.Because == kv.ReasonRoot {
 			unused = append(unused, id)
 		}
@@ -204,7 +205,8 @@ func (c *JoinConfig) checkName(ctx context.Context, name string) (members []wire
 	if err != nil {
 		return nil, errNoMajority
 	}
-	// Allow the name of a member that is down, so that the new member can replace it.
+	// Reject the name if a member that is up already has it. The name of a member that is down is allowed, so that the new member can
+	// replace it.
 	if slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return m.Name == name && m.Up() }) {
 		running := &kv.Error{Code: kv.Exists, Message: "a running member already has the name " + name, Err: kv.ErrMemberExists}
 		return nil, kv.WithNextStep(running, "repeat the command with --name and another name")
@@ -215,7 +217,8 @@ func (c *JoinConfig) checkName(ctx context.Context, name string) (members []wire
 	return members, nil
 }
 
-// asInvitation runs the callback with the permissions of a join token.
+// asInvitation runs the callback with the permissions of a join token (an invitation). The IDs in "unused" identify the token's
+// remaining uses.
 func (c *JoinConfig) asInvitation(ctx context.Context, unused []kv.TokenID, change func(context.Context, kv.TokenID) error) error {
 	// The cluster stores one access token for each remaining use of the join token. Find one that is still valid.
 	for _, id := range unused {
@@ -233,7 +236,8 @@ func (c *JoinConfig) asInvitation(ctx context.Context, unused []kv.TokenID, chan
 // consume spends one of the remaining uses of a join token.
 func (c *JoinConfig) consume(ctx context.Context, unused []kv.TokenID) error {
 	err := c.asInvitation(ctx, unused, func(ctx context.Context, id kv.TokenID) error {
-		// Each remaining use is stored as an access token. Only one request can revoke that token, so no use is spent twice.
+		// Spend one use of the join token by revoking the access token that represents this use. Only one request can revoke it, so no
+		// use is spent twice.
 		_, err := c.Capabilities.AccessTokens.RevokeAccessToken(ctx, id)
 		return err
 	})

@@ -85,8 +85,8 @@ func (c *JoinConfig) reserveName(ctx context.Context, r *wire.JoinRequest, unuse
 	tokens := c.Capabilities.AccessTokens
 	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}
 	own.ID = sha256.Sum256([]byte(own.Name + "\n" + strings.Join(r.PeerAddrs, ",")))
-	// Nobody must be able to log in with this token. A token's ID is the hash of its secret, so the guessable text hashed above would
-	// work as the secret. Flipping one bit of the ID prevents that.
+	// Flip one bit of the ID, so that nobody can log in with this token. A token's ID is the hash of its secret, and this ID is the
+	// hash of a guessable name and addresses. Without the flip, they would work as the secret.
 	own.ID[0] ^= 1
 	err = c.asInvitation(ctx, unused, func(ctx context.Context, _ kv.TokenID) error {
 		_, _, err := tokens.CreateToken(ctx, own)

@@ -86,7 +86,8 @@ func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (fou
 	if at < 0 && text != "" {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return t.Name == text })
 	}
-	// Also accept the name under which the token appears in lists of callers and in the history; see [kv.TokenUser].
+	// If nothing has matched, try the forms "token:NAME" and "token:ID", which lists of callers and the history show; see
+	// [kv.TokenUser].
 	if at < 0 {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return kv.TokenUser(t.ID, t.Name) == text })
 	}
@@ -154,8 +155,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 	case errors.Is(err, kv.ErrTokenNotFound) && trust.Identity(name) != "" && !a.isUser(ctx, name):
 		return kv.Errorf(kv.InvalidArgument, "the check of an external identity needs its JWT, because the claims decide its roles")
 	case errors.Is(err, kv.ErrTokenNotFound) || kv.CodeOf(err) == kv.PermissionDenied:
-		// Treat the name as a user name. Do so even if the token lookup was denied, because a user who may not list tokens may
-		// still check its own access.
+		// No token with this name was found, so treat it as a user name. This includes callers who may not list tokens, because they
+		// may still check their own access.
 		q.User = name
 		return nil
 	}

@@ -25,8 +25,8 @@ type Config struct {
 
 	// OIDC verifies logins through OpenID Connect issuers. It is nil if the member does not support such logins.
 	OIDC *oidc.Service
-	// Exchange logs in a workload that presents a JWT. If the last argument is a valid login token of the same identity, that login is
-	// extended instead. Exchange fails if authentication is disabled. See [oidc.Service.Exchange].
+	// Exchange logs in a workload that presents a JWT. To extend a login instead of creating one, also pass a valid login token of the
+	// same identity. Exchange fails if authentication is disabled. See [oidc.Service.Exchange].
 	Exchange func(ctx context.Context, jwt, token string) (oidc.Login, error)
 	// Admit returns an error if too many logins from the client's address have failed. Otherwise, attempt the login, and then call done
 	// to report whether the credentials were right.

@@ -85,14 +85,14 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// stateRevision returns the revision that a request selects by number or by time, or 0 if it selects none. The last two arguments name
-// the query parameters to read.
+// stateRevision returns the revision that a request asks for, or 0 if it asks for none. The arguments "rev" and "at" name the query
+// parameters that can hold a revision number and a time, respectively.
 func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.Revision, error) {
 	number, t := kv.Revision(p.Positive(rev)), p.time(at)
 	if p.Has(rev) && p.Has(at) {
 		p.fail("set one of them", "the parameters %q and %q cannot be combined", rev, at)
 	}
-	// p.Err also reports invalid parameters that the caller has parsed earlier.
+	// Fail if any query parameter parsed so far was invalid, including those that the caller has parsed.
 	if err := p.Err(); err != nil || !p.Has(at) {
 		return number, err
 	}

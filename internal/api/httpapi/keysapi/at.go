@@ -32,8 +32,8 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	if !errors.Is(err, kv.ErrHistoryDisabled) && !errors.Is(err, kv.ErrHistoryGap) {
 		return rev, err
 	}
-	// Fail if the on-disk history had started by the requested time but has no record of it. The revisions in memory are no substitute,
-	// because their timestamps are not exact.
+	// The on-disk history has no record of the requested time. That is an error unless the time is before the start of the history. Do
+	// not fill a later gap from the revisions in memory, because their timestamps are not exact.
 	if errors.Is(err, kv.ErrHistoryGap) {
 		status, failed := a.Capabilities.History.HistoryStatus(ctx)
 		if failed != nil || !status.Started.IsZero() && !at.Time.Before(status.Started) {
@@ -122,7 +122,8 @@ func (c *clock) now(ctx context.Context, s kv.KV) (kv.Time, error) {
 	if r := c.last.Load(); r != nil && time.Since(r.local) < clockInterval {
 		return r.cluster + kv.Time(time.Since(r.local).Milliseconds()), nil
 	}
-	// Run the transaction with a context that has no user, so that the client needs no write permission.
+	// Reading the cluster's clock takes a write transaction that changes nothing. Run it in an anonymous context, so that the client
+	// needs no write permission.
 	anonymous, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()

@@ -175,8 +175,8 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// If the comparison fails, the store must not save that result under the request ID, or every retry would fail too. The
-			// store does not save errors, so provoke one by writing with a lease that does not exist.
+			// Turn a failed comparison into an error, by writing with a lease that does not exist. Otherwise the store would save the
+			// failed result under the request ID, and return it for every retry. Errors are not saved.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)

@@ -6,14 +6,15 @@ import "github.com/concord-kv/concord/kv"
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
 		s.synced = max(s.synced, b.Revision)
-		// The events of all key ranges are merged in revision order. So wake the watches of the other ranges: they may be waiting for
-		// this watch to catch up.
+		// Wake the goroutines that watch the other key ranges. Events are sent in revision order, so they may be waiting for this key
+		// range to reach their revision.
 		ws.wake.Broadcast()
 		return ws.deliverPending(true)
 	}
 	s.pending = b
 	s.synced = b.Revision - 1
-	// Block until the batch is delivered, so that at most one batch per range is in memory.
+	// Wait until the pending batch of events has been sent to the client. This keeps at most one batch in memory for each watched key
+	// range.
 	for s.pending != nil {
 		if !ws.deliverPending(false) {
 			return false

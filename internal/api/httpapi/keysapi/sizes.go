@@ -31,7 +31,8 @@ func (l *list) spend(keys ...kv.KeyValue) (size int64) {
 
 // next reads the next page of a key listing, with at most the given number of keys.
 func (l *list) next(most int64) (kv.RangeResult, error) {
-	// A keys-only listing can report the sizes of the values. So read the values too, as long as the budget for sizes lasts.
+	// Read the values even for a keys-only listing, to report their sizes. Stop doing so once l.budget, the limit for these extra
+	// reads, is used up.
 	l.Rest.KeysOnly = l.keysOnly && !l.budget.remains()
 	res, err := l.Next(l.ctx, most)
 	l.spend(res.KVs...)

@@ -78,8 +78,8 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
 		return l, err
 	}
-	// Create the lease only now that the lock is free, to avoid leftover leases. A failed request cannot revoke its lease, because a
-	// retry may be using it.
+	// The attempt above found the lock free but the lease missing, so create the lease. Creating it up front would leave it behind
+	// whenever the lock is taken: we cannot revoke it, because a retry of the request may be using it.
 	_, err := s.Grant(ctx, kv.Grant{ID: q.lease, TTL: cmp.Or(q.ttl, coord.DefaultTTL)})
 	if err != nil && !errors.Is(err, kv.ErrLeaseExists) {
 		return wire.Lock{}, err
@@ -102,15 +102,15 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 		ctx, cancel = context.WithTimeoutCause(ctx, q.wait, coord.ErrHeld)
 		defer cancel()
 	}
-	// Revoke the lease on return, unless the client has acquired the lock (s.retain). An error is ignored, because the lease then
-	// expires by itself.
+	// Close revokes the lease only if the client has not acquired the lock; see s.retain. Ignore its error, because a lease that is not
+	// revoked expires anyway.
 	defer func() { _ = lease.Close(ctx) }()
 	l, err := s.acquire(ctx, r.Name, q.value, append(q.options, coord.WithLeaseOf(lease)))
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			// Switch to the new lock's lease, which the deferred Close may revoke. No other lock is affected, because package coord
-			// never shares the lease of a user's lock.
+			// The second attempt to acquire the lock has created a new lease. Make the deferred lease.Close apply to that lease. This
+			// is safe, because no other lock shares it.
 			lease = l.Lease()
 		}
 	}

@@ -23,7 +23,8 @@ type clientStore struct {
 	client map[string]any // description of the client; nil in an election, where the client chooses the value
 	// provisional is true if the client's lock key gets a short TTL while the client waits; see [provisionalTTL].
 	provisional bool
-	// put is the write that created the lock key, minus any TTL. Repeating it removes the key's TTL. It is nil before the first write.
+	// put is a copy of the operation that created the lock key, but without a TTL. It is executed once the client holds the lock, to
+	// remove the key's TTL. It is nil until the key is written.
 	put    atomic.Pointer[kv.Op]
 	retain atomic.Bool // do not revoke the lease, because the client holds the lock
 }

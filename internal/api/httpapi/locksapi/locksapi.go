@@ -138,8 +138,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	}
 	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
-	// A client that keeps its lease can acquire the lock again with the same key. Delete only a key that exists now, so that a delayed
-	// duplicate of this transaction cannot release that new lock.
+	// If the client keeps its lease, release the lock by deleting its key. Require that the key was created by the current revision or
+	// earlier, so that a delayed duplicate of the delete has no effect once the client has acquired the lock again.
 	if keepLease {
 		found, err := r.Store.Range(r.Context(), kv.Range{Key: remove.Key, KeysOnly: true})
 		if err != nil {
@@ -148,8 +148,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// A retry would find the lock already released, so it needs the saved result of this request. The store saves results only for
-		// writes. Make this transaction count as a write by adding a delete that never runs.
+		// The client may retry this request, and should then get the original result. The store saves results only for writes, so add a
+		// delete that never runs to make the transaction count as a write.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)

@@ -26,7 +26,7 @@ func (s *clientStore) acquire(ctx context.Context, name string, value *string, o
 	defer refresher.Wait()
 	defer cancel(nil)
 	if s.provisional {
-		// Keep the client's key from expiring while the client waits; see provisionalTTL.
+		// While the client waits for the lock, keep renewing the short TTL of its lock key; see provisionalTTL.
 		refresher.Go(func() {
 			for retry.Sleep(ctx, refreshInterval) {
 				if err := s.refresh(ctx); err != nil && !retry.Temporary(err) {
@@ -48,7 +48,8 @@ func (s *clientStore) refresh(ctx context.Context) error {
 		return nil
 	}
 	res, err := s.member.Range(ctx, kv.Range{Key: final.Key})
-	// Do not renew a lock key that has no TTL. Its client has acquired the lock meanwhile, so the key must not get a TTL again.
+	// Renew the lock key's TTL only if it still has one. The TTL is removed when the client acquires the lock, and must not be set
+	// again after that.
 	if err != nil || len(res.KVs) == 0 || res.KVs[0].Expires == 0 {
 		return err
 	}

@@ -104,8 +104,8 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 	if r.Params.Flag("interrupted") {
 		if worker, _, err := workerOf(r); err == nil {
 			worker.Store = r.Repeatable()
-			// Stop this worker from claiming more jobs. Ignore permanent errors, such as an expired lease: without its lease, the
-			// worker cannot claim jobs anyway.
+			// The worker was interrupted, so stop it from claiming more jobs. Return only temporary errors. A permanent one, such as an
+			// expired lease, is harmless: a worker without a lease cannot claim jobs anyway.
 			if err := worker.StopClaims(r.Context(), r.Name); retry.Temporary(err) {
 				return wire.ChangedQueue{}, err
 			}
@@ -126,7 +126,8 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// Report the outcome as unknown if the store is full. Package coord may have postponed the job despite the error.
+		// ErrNoSpace does not mean that nothing has changed: if the store is too full to requeue a job, package coord tries to delay
+		// the job instead. So report the outcome as unknown.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

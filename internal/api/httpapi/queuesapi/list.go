@@ -18,7 +18,8 @@ import (
 // pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached this number of bytes.
 const pageBytes = 1 << 20
 
-// collecting wraps the store for a request that lists queues, so that its reads reserve memory for the growing list.
+// collecting wraps s for a request that lists job queues. Each read through the wrapper reserves memory for the data that the request
+// keeps.
 func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {

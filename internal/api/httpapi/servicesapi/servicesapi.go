@@ -20,7 +20,7 @@ import (
 
 // Config contains the member that the routes use.
 type Config struct {
-	// Store is the key-value store in which the routes watch services on behalf of all clients.
+	// Store is the key-value store in which the HTTP handlers watch services, on behalf of all clients.
 	Store kv.Store
 	// Members returns the member list.
 	Members func(context.Context) ([]kv.Member, error)

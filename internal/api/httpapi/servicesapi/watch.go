@@ -51,8 +51,8 @@ type encoded struct {
 	hash uint64
 }
 
-// These constants limit the cache of encoded events for one change of a service. maxEncoded is the number of events, and
-// maxEncodedBytes is their approximate total size.
+// When a service changes, its watch event is cached in encoded form for each distinct client query. This cache holds at most maxEncoded
+// events and about maxEncodedBytes bytes.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes estimates the size of the JSON watch event that lists all instances of the service s.
@@ -240,8 +240,8 @@ func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error
 		}
 		defer release()
 	}
-	// Get the latest state of the service only now. Otherwise the stream would keep an old state in memory while the code above waits
-	// for a memory reservation.
+	// Get the service's latest state only after the wait for memory above, so that a waiting stream does not keep an outdated state
+	// from being freed.
 	u := f.latest()
 	if err := cmp.Or(u.err, authorize()); err != nil || u.service == nil {
 		return u.replaced, err

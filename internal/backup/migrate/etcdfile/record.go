@@ -53,8 +53,7 @@ const ttlLeaseBits = 0x7cd << 52
 // the ID.
 func TTLLease(expires kv.Time) kv.LeaseID { return ttlLeaseBits | kv.LeaseID(seconds(int64(expires))) }
 
-// ttlLeaseExpiry is the inverse of [TTLLease]: it returns the cluster time at which the
-// keys expire.
+// ttlLeaseExpiry is the inverse of [TTLLease]: it returns the expiry time that is encoded in the lease ID.
 func ttlLeaseExpiry(id kv.LeaseID) kv.Time { return kv.Time(id&^ttlLeaseBits) * 1000 }
 
 func seconds(ms int64) int64 { return (ms + 999) / 1000 }

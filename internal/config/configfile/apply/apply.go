@@ -160,8 +160,8 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
 }
 
-// write adds a put to the plan, unless the key is already a permanent key with this value. The parameter
-// current is the key in the store, or nil if the key does not exist.
+// write adds a put to the plan, unless the key already has this value and has no lease or TTL. The parameter current is the key in the
+// store, or nil if the key does not exist.
 func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	listed := p.record.keys[key]
@@ -220,7 +220,8 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	for i, key := range keys {
 		found, own := current.KVs[i], p.record.keys[key]
 		wroteLast := own.Version == applyrecord.VersionOf(found)
-		// Stop tracking a deleted key. Do the same if this configuration has released the key and another client has overwritten it.
+		// Stop tracking the key if it was deleted, or if it was handed over to another configuration (Released) and has been
+		// overwritten since.
 		if found == nil || own.Released && !wroteLast {
 			delete(p.record.keys, key)
 			continue
@@ -250,10 +251,11 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	return nil
 }
 
-// DeleteAsRanges turns the plan's deletes under prefix into range deletes, which members do not check against the schema. The caller
-// must have validated the resulting configuration.
+// DeleteAsRanges rewrites each of the plan's deletes under prefix as a range delete of the same key. Range deletes bypass the schema
+// check, so the caller must have validated the resulting configuration.
 //
-// This allows removing an optional section "tls" together with its required key "tls/cert".
+// For example, removing an optional section "tls" is valid, but the schema check would reject the delete of its required key
+// "tls/cert".
 func (p *Plan) DeleteAsRanges(prefix string) {
 	for i := range p.ops {
 		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
@@ -388,8 +390,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// A missing key has no revision, so use that of the configuration's last write. That write may have deleted the key to undo a
-		// rejected change.
+		// The key does not exist, and the application r has rejected a change. The key may have been deleted to undo that change, so
+		// treat it as changed at the configuration's last write.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

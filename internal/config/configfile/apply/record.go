@@ -20,8 +20,7 @@ type record struct {
 	keys     map[string]applyrecord.Entry
 	// prefix is the key prefix of the current [Request]. The record can also list keys under prefixes that earlier requests have used.
 	prefix string
-	// moved forces this list of owned keys to be saved, even if no value changes. It is set, for example, when a key moves to another
-	// configuration.
+	// moved is true if this record must be saved even though no key is written, for example because a key has moved to another owner.
 	moved bool
 }
 
@@ -45,14 +44,15 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 // "app/db/" does not belong to "app/".
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
-	// If the key's original prefix was not recorded, it is enough that the key starts with r.prefix.
+	// size is the length of the prefix with which the key was written, or nil if that was not recorded.
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
 }
 
-// claim reports whether this configuration still owns the key. If so, it records that the key belongs to r.prefix.
+// claim reports whether the key is still the one that r lists, and has not been deleted and created again. If so, it records that the
+// key belongs to r.prefix.
 func (r *record) claim(key string, current *kv.KeyValue) bool {
 	e := r.keys[key]
-	// The configuration no longer owns a key that someone has deleted and created again.
+	// A different create revision means that someone has deleted the key and created it again, so it is no longer ours.
 	if e.Created != current.CreateRevision {
 		return false
 	}
@@ -61,8 +61,8 @@ func (r *record) claim(key string, current *kv.KeyValue) bool {
 	return true
 }
 
-// written records whether the configuration will own a key that is about to be written. The second argument is the key's current state,
-// or nil for a new key.
+// written updates r for a key that is about to be written: r lists the key afterwards only if owned is true. The argument "before" is
+// the key's current state, or nil for a new key.
 func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	if owned {
 		created := applyrecord.Version{Created: applyrecord.VersionOf(before).Created}
@@ -72,7 +72,8 @@ func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	}
 }
 
-// adopt adds the existing key k to the keys that this configuration owns. Use it for a key that 'concord apply' will not write.
+// adopt adds k to r, the list of keys that 'concord apply' manages. It is for a key that already has the right value and so will not be
+// written.
 func (r *record) adopt(k *kv.KeyValue) {
 	r.keys[string(k.Key)] = applyrecord.Entry{Key: k.Key, Version: applyrecord.VersionOf(k), PrefixBytes: new(len(r.prefix))}
 	r.moved = true
@@ -90,8 +91,8 @@ func (r *record) op() kv.Op {
 	return applyrecord.Op([]byte(r.key), entries)
 }
 
-// describes reports whether one of the entries matches the key's current version. If so, nobody has changed the key since 'concord
-// apply' wrote it.
+// describes reports whether k still has a version that 'concord apply' recorded in one of the given entries. If so, nobody has changed
+// k since.
 func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
 }

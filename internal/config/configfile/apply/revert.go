@@ -96,7 +96,7 @@ func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Rev
 			op.Kind, op.End = kv.OpDelete, []byte(c.Key+"\x00") // see DeleteAsRanges
 		}
 		back.compare, back.ops = append(back.compare, unchanged(c.Key, applyrecord.VersionOf(current[c.Key]).Changed)), append(back.ops, op)
-		// Restore the record of whether this configuration owns the key.
+		// Record the key as owned by this configuration only if it was owned before the plan that is being reverted.
 		record.written(c.Key, current[c.Key], old != nil && p.owned[c.Key].Version == applyrecord.VersionOf(old))
 	}
 	back.record = record

@@ -81,8 +81,8 @@ func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 		return fmt.Errorf("read the keys of an earlier import: %w", err)
 	}
 	for i, it := range e.items {
-		// Skip the input line if its key is unchanged since the interrupted import. Once a key is rewritten here, its later lines are
-		// written too, so the last line still wins.
+		// Skip the input line if nobody has changed its key since the interrupted import wrote it. A key that this repair has
+		// rewritten counts as changed, so the last input line for that key still decides its value.
 		if !unreadable && current.KVs[i] != nil && current.KVs[i].ModRevision <= e.revision {
 			l.loader.count(func(s *Summary) { s.Continued++ })
 		} else if err := l.add(ctx, it); err != nil {

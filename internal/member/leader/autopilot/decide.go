@@ -163,7 +163,7 @@ func (v *View) inContact(m *Member) bool { return m.ID == v.Self || m.SilentFor 
 
 // outOfContact reports whether a member has been silent for at least 2*ContactTimeout.
 //
-// It is not the opposite of inContact. After a silence of 1.5*ContactTimeout, both are false, and the member causes no membership
+// A member that has been silent for between one and two timeouts is neither inContact nor outOfContact, and causes no membership
 // change.
 func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
@@ -179,7 +179,8 @@ func (v *View) downFor(m *Member) time.Duration {
 	case m.ID == v.Self:
 		return 0
 	case m.Learner:
-		// Ignore a learner's faults. They do no harm, and the learner may still be copying the data.
+		// A learner counts as down only while it is silent. A learner that responds but reports a fault does no harm, and may still be
+		// copying the data.
 		return m.SilentFor
 	}
 	return max(m.SilentFor, m.FailedFor)
@@ -264,7 +265,8 @@ func (c *cluster) reduceVoters(d *Decision) *Action {
 	}
 	action, remaining := &Action{}, c.voters
 	var demoted []*Member
-	// Demote at most two voters at a time. The remaining ones are then usually still a majority of the old configuration.
+	// Demote one voter if their number is even, and two if it is odd, so that an odd number remains. After such a small step, the
+	// remaining voters are usually still a majority of the old configuration.
 	for range 1 + n%2 {
 		m := c.leastUseful(remaining, func(*Member) bool { return true })
 		if m == nil {
@@ -306,7 +308,7 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	}
 	var dead []*Member
 	for _, m := range c.deadVoters {
-		// restoreVote takes care of a voter that has lost its data and is rejoining.
+		// Skip a voter that has lost its data and is rejoining under a new ID. The method restoreVote handles that case.
 		if !c.isRejoining(m) {
 			dead = append(dead, m)
 		}

@@ -29,8 +29,8 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// Keep the voter running while a suitable learner could replace it. If the quorum is at risk, wait even for a slow learner: early
-	// latency measurements can be too high.
+	// The voter is still needed while a suitable learner (heir) could replace it. If the majority is at risk, even a learner with a
+	// high latency counts, because its first measurements can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
@@ -40,7 +40,8 @@ func (v *View) HasMajority() bool {
 	remaining := 0
 	for _, m := range voters {
 		canCommit := v.inContact(m) && !hasLastingFault(m)
-		// A voter that has asked to be removed still counts, because it keeps running until its removal.
+		// Count the working voters that are not about to stop. This includes a voter that has asked to be removed, because it runs
+		// until its removal.
 		remaining += oneIf(canCommit && m.Departure != replica.Stopping)
 	}
 	return remaining >= quorum(len(voters))
@@ -61,7 +62,8 @@ func (c *cluster) heirs(voter *Member) []*Member {
 // level 3, where voters cannot be demoted.
 func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
 	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
-	// An even number of voters means that the replacement was already promoted: 3 voters become 4 until the old one leaves.
+	// Promote a learner only while the number of voters is odd. An even number means that the leaving voter's replacement was already
+	// promoted: 3 voters have become 4.
 	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1
 }
 
@@ -95,8 +97,8 @@ func (c *cluster) suits(heir, voter *Member) bool {
 	if voter.Departure == replica.Leaving {
 		return true
 	}
-	// The voter is only stopping, and will probably be back soon. Replacing it is not worth a higher latency or a worse spread over
-	// zones.
+	// Check that the learner is not much farther from the leader than the current voters. The stopping voter will probably be back
+	// soon, so replacing it is not worth a higher latency or a worse spread over zones.
 	isNear := slices.ContainsFunc(c.voters, func(m *Member) bool { return heir.RoundTrip < m.RoundTrip+distanceStep })
 	if !isNear {
 		return false

@@ -51,7 +51,7 @@ type Config struct {
 	OldestWatched func() kv.Revision
 	// Interval is the time between two calls of Step; 0 means 1s.
 	Interval time.Duration
-	// A signal on Wake causes an additional Step, for example when memory is low. It may be nil.
+	// Wake makes the Scheduler check immediately whether a compaction is necessary, for example when memory is low. It may be nil.
 	Wake <-chan struct{}
 	// Logger receives a line for each proposal that fails. It may be nil.
 	Logger *slog.Logger

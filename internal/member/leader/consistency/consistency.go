@@ -142,8 +142,8 @@ func (c *Checker) follow() {
 	c.noMajority = 0
 	c.lastLogged = ""
 	clear(c.clearFrom)
-	// Remember a hash mismatch until an alarm records it. If this member is elected again, it must still know not to send snapshots,
-	// because its data may be wrong.
+	// Reset c.disputedAt only after an alarm has recorded that the state hashes differ. Until then, the field keeps this member from
+	// sending snapshots of possibly wrong data if it is elected again.
 	recordsDifference := func(a kv.Alarm) bool { return a == NoMajorityAlarm() || a.Type == kv.AlarmDataMismatch }
 	if slices.ContainsFunc(c.cfg.Cluster.Alarms(), recordsDifference) {
 		c.disputedAt.Store(0)
@@ -192,8 +192,8 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	if len(ahead) == 0 {
 		return
 	}
-	// Being ahead of this leader is not yet an error: a follower may apply entries faster, or follow a newer leader. So compare with a
-	// commit index that a majority confirms.
+	// Ask a majority to confirm the commit index. This leader's applied index is not enough, because a healthy follower may apply
+	// entries faster, or follow a newer leader.
 	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
@@ -202,7 +202,8 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 	for _, m := range ahead {
 		index := responses[m.ID].LastApplied
-		// Compare indexes, not terms. A majority that has lost data can reuse a term number.
+		// Only a member that has applied more than the majority has committed holds lost entries. The terms would not reveal the loss,
+		// because a majority that has lost data can reuse a term number.
 		if index <= committed {
 			continue
 		}
@@ -215,14 +216,16 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 }
 
-// trackAlarms records, for each new alarm, the log index from which matching state hashes may clear it.
+// trackAlarms records the applied index at which this leader first sees each alarm. State hashes from before that index cannot clear
+// the alarm.
 func (c *Checker) trackAlarms() {
 	alarms := c.cfg.Cluster.Alarms()
 	applied := c.cfg.Cluster.LastApplied() // after the alarms, so that it includes their entries
 	maps.DeleteFunc(c.clearFrom, func(a kv.Alarm, _ kv.Index) bool { return !slices.Contains(alarms, a) })
 	for _, a := range alarms {
 		if _, known := c.clearFrom[a]; !known {
-			// This leader may not know at which index the data diverged. The current applied index is a safe upper bound.
+			// Only state hashes from the current applied index on may clear the alarm. This leader may not know where the data
+			// diverged, but it cannot have been after this index.
 			c.clearFrom[a] = applied
 		}
 	}
@@ -232,10 +235,10 @@ func (c *Checker) trackAlarms() {
 // comparison, before the [NoMajorityAlarm] is raised, until a majority agrees again.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
-// trackDispute records whether a majority of the voters agrees on the state hash. Without that agreement, the leader sends no
-// snapshots.
+// trackDispute records whether the state is disputed, which means that no state hash has a majority of the voters. The leader sends no
+// snapshots during a dispute.
 //
-// Pass only a recent log index. Few members still have the hash of an old one, which would look like a disagreement.
+// The log index must be recent. Members discard old hashes, and missing hashes could look like a dispute.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -276,7 +279,7 @@ func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, resp
 	if len(slow) == 0 {
 		return
 	}
-	// To limit the requests, the lagging members take turns: one per call.
+	// Check the slow members in turn, in the order of their IDs. Checking only one per call limits the number of requests.
 	slices.Sort(slow)
 	next, _ := slices.BinarySearch(slow, c.lastSlow+1)
 	c.lastSlow = slow[next%len(slow)]
@@ -332,8 +335,7 @@ func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
 // clearAlarm clears a data mismatch alarm after the members' state hashes have matched at the given log index.
 func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
 	from, known := c.clearFrom[a]
-	// Clear the alarm only if the state hashes have matched at a recent enough log index. The data may have diverged after an older
-	// match.
+	// Ignore state hashes that matched before the log index in c.clearFrom, because the data may have diverged since then.
 	if known && matched >= from {
 		c.setAlarm(ctx, a, false)
 	}
@@ -341,7 +343,7 @@ func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) 
 
 // AwaitMatch waits until this member has the same state hash as a majority of the voters. It returns false if ctx ends first.
 //
-// The callback returns the lowest log index at which a match counts. The interval is the longest pause between two comparisons.
+// It ignores matches at log indexes below from(). The interval is the longest pause between two comparisons.
 func AwaitMatch(ctx context.Context, cluster Cluster, self kv.MemberID, from func() kv.Index, interval time.Duration) bool {
 	var indexes []kv.Index
 	for pause := time.Millisecond; ; pause = backoff.Next(pause, 0, interval) {
@@ -405,7 +407,8 @@ func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.I
 
 // indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. The highest is the given index.
 func indexesUpTo(last kv.Index) []kv.Index {
-	// As a fallback, round the log index down to a multiple of HashInterval. Members retain their state hashes at these indexes longer.
+	// Also compare at the last multiple of HashInterval, in case members have discarded the newer state hash. They retain the hashes at
+	// these multiples longer.
 	retained := last / HashInterval * HashInterval
 	switch {
 	case last == 0:

@@ -43,7 +43,7 @@ type Deadlines interface {
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
 	// TimeCommand returns a command that only writes a timestamp to the log. The command is valid only in the given term.
 	//
-	// It returns nil if no timestamp is needed: nothing can expire, or the applied timestamps have already reached the given time.
+	// It returns nil if nothing can expire, or if a timestamp has already been written since the given time.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -57,12 +57,10 @@ type Config struct {
 	// Interval is the maximum time between two checks for expired leases and keys ([Scheduler.Step]). While there is a leader, they
 	// therefore expire at most this much too late. 0 means 100ms.
 	Interval time.Duration
-	// TimeInterval is the maximum time between two log entries that record the cluster time; 0 means
-	// 1s.
+	// TimeInterval is the maximum time between two log entries that carry a timestamp of the cluster's replicated clock; 0 means 1s.
 	TimeInterval time.Duration
-	// Activity returns a channel that is closed when the next log entry is applied. Deadlines can
-	// become earlier only through a log entry. With this channel, an idle Scheduler can therefore
-	// sleep longer than Interval without missing a deadline. Activity may be nil.
+	// Activity returns a channel that is closed when the next log entry is applied. An idle Scheduler waits on this channel instead of
+	// polling every Interval, because only a log entry can make a lease or key expire earlier. Activity may be nil.
 	Activity func() <-chan struct{}
 	// Logger receives a line for each failed proposal to expire leases and keys. It may be nil.
 	Logger *slog.Logger
@@ -104,7 +102,7 @@ type Proposal struct {
 }
 
 // Step returns the next command to propose, for example to expire leases. After the command is applied, the caller waits for the
-// returned duration and calls Step again. Step does not block, and its only clock is Config.Leader.
+// returned duration and calls Step again. Step does not block, and reads the time only through Config.Leader.
 func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 	idle := s.cfg.Interval
 	if s.cfg.Activity != nil {
