@@ -33,7 +33,7 @@ const (
 // Request is in requests without other Concord fields.
 type Request struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// wanted requests the fields that this .proto file defines in the response.
+	// If wanted is true, the server adds Concord's fields to its response.
 	Wanted        bool `protobuf:"varint,1000,opt,name=wanted,proto3" json:"wanted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -387,7 +387,7 @@ func (x *ResponseHeader) GetTimeMs() uint64 {
 
 type RangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// filtered is true if the server has applied where.
+	// filtered is true if the server has applied the filter of the request.
 	Filtered bool `protobuf:"varint,1001,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	// scanned is the number of keys that the server has read, and skipped the
 	// number of keys whose value the filter could not evaluate.
@@ -459,8 +459,8 @@ func (x *RangeResponse) GetHint() string {
 
 type Event struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// match is the effect on the keys that match the filter of the watch: 2 enter,
-	// 3 change, 4 leave.
+	// match is 2 if the key has started to match the filter of the watch, 3 if it
+	// still matches, and 4 if it no longer matches.
 	Match         uint64 `protobuf:"varint,1001,opt,name=match,proto3" json:"match,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -605,8 +605,8 @@ type WatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// status is the reason why the store canceled the watch.
 	Status *status.Status `protobuf:"bytes,1001,opt,name=status,proto3" json:"status,omitempty"`
-	// filtered is true in the response with created if the server applies where
-	// and changed.
+	// filtered confirms that the server applies the options "where" and "changed"
+	// of the watch. It is set only in the first response.
 	Filtered      bool `protobuf:"varint,1002,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -3,7 +3,7 @@ package wal
 import "bytes"
 
 // restoreUnused resets a preallocated, unused log segment to its header followed by zeros, in case another program has changed the
-// file. It does not write to an intact file, so a crash cannot damage one.
+// file. It rewrites only blocks that differ or are unreadable, so a crash cannot damage the others.
 //
 // Call it only just before the first write to the segment. If a second process is using the same file, an earlier call could needlessly
 // erase that process's entries.
