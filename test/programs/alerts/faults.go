@@ -4,11 +4,15 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
+	"time"
 
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
@@ -110,24 +114,25 @@ func (c *testCluster) cutNetwork(ctx context.Context) (*fault, error) {
 	}, nil
 }
 
-func (c *testCluster) fillMemory(context.Context) (*fault, error) {
+func (c *testCluster) fillMemory(ctx context.Context) (*fault, error) {
 	m := c.Members[0]
+	var refill sync.WaitGroup
+	refilling, stopRefilling := context.WithCancel(ctx)
 	return &fault{
 		description: "puts of 256 KiB until the memory limit of " + memoryLimit + " is reached",
 		inject: func(ctx context.Context) error {
-			value := make([]byte, 256<<10)
-			for i := range 10_000 {
-				switch _, err := kv.Put(ctx, c.Client, fmt.Sprintf("fill/%05d", i), value); {
-				case errors.Is(err, kv.ErrNoMemory):
-					fmt.Printf("  after %d puts: %v\n", i, err)
-					return nil
-				case err != nil && kv.CodeOf(err) != kv.Unavailable:
-					return err
+			err := c.putUntilFull(ctx)
+			// A member frees its buffers soon after it has reached the limit. Without more puts, the fault could end by itself.
+			refill.Go(func() {
+				for retry.Sleep(refilling, time.Second) {
+					_ = c.putUntilFull(refilling) // the reports show whether the memory is full
 				}
-			}
-			return errors.New("the member accepted 10000 puts without reaching its memory limit")
+			})
+			return err
 		},
 		heal: func(ctx context.Context) error {
+			stopRefilling()
+			refill.Wait()
 			return cluster.Retry(ctx, timeout, func(ctx context.Context) error {
 				_, err := kv.DeleteRange(ctx, c.Client, kv.Op{Key: []byte("fill/"), End: []byte("fill0")})
 				return err
@@ -137,6 +142,21 @@ func (c *testCluster) fillMemory(context.Context) (*fault, error) {
 		readyzOf: m, readyz: "[!]memory ok, but: ",
 		statusOf: m, status: " is reached, so writes that add data are rejected",
 	}, nil
+}
+
+// putUntilFull writes new keys until the cluster rejects one for lack of memory.
+func (c *testCluster) putUntilFull(ctx context.Context) error {
+	value := make([]byte, 256<<10)
+	for range 10_000 {
+		_, err := kv.Put(ctx, c.Client, "fill/"+rand.Text(), value)
+		if errors.Is(err, kv.ErrNoMemory) {
+			return nil
+		}
+		if err != nil && kv.CodeOf(err) != kv.Unavailable {
+			return err
+		}
+	}
+	return errors.New("the member accepted 10000 puts without reaching its memory limit")
 }
 
 // slowWrites is the number of writes per second that the slow disk accepts.
