@@ -79,7 +79,7 @@ class Node:
         with open(self.settings, "w") as f:  # JSON is YAML
             json.dump({
                 "scope": "compat", "namespace": "/service/", "name": self.name,
-                "adminapi": {"listen": f"127.0.0.1:{self.api}", "connect_address": f"127.0.0.1:{self.api}"},
+                "restapi": {"listen": f"127.0.0.1:{self.api}", "connect_address": f"127.0.0.1:{self.api}"},
                 "etcd3": {"hosts": [e.removeprefix("http://") for e in ENDPOINTS]},
                 "bootstrap": {
                     "dcs": {
