@@ -82,6 +82,15 @@ func (w *world) as(t *testing.T, name string, members ...int) *clientv3.Client {
 	return w.Client(t, func(c *clientv3.Config) { c.Username, c.Password = name, "of "+name }, members...)
 }
 
+// settleAsRoot is like [world.settle] for a cluster with authentication.
+func (w *world) settleAsRoot(t *testing.T, ctx context.Context) {
+	t.Helper()
+	for i := range w.Members {
+		_, err := w.as(t, "root", i).Get(ctx, "settled")
+		must(t, err)
+	}
+}
+
 // permit allows the role user to read and write keys.
 func (w *world) permit(t *testing.T, ctx context.Context, c *clientv3.Client, key, end string) {
 	t.Helper()
@@ -321,10 +330,7 @@ func doLeasesRight(t *testing.T, ctx context.Context, w *world) {
 		put(t, ctx, root, key, "x", clientv3.WithLease(grant(t, ctx, root, 600)))
 	}
 	wantLeases(t, ctx, w, root, 2)
-	for i := range w.Members { // wait until every member has applied the puts
-		_, err := w.as(t, "root", i).Get(ctx, "x")
-		must(t, err)
-	}
+	w.settleAsRoot(t, ctx)
 	_, err := user.Leases(ctx)
 	wantError(t, "leases with a key that the user may not read", err, permissionDenied)
 	_, err = w.c.Leases(ctx)
@@ -348,6 +354,7 @@ func doTimeToLiveRight(t *testing.T, ctx context.Context, w *world) {
 		w.wantNoUser(t, "TTL of a lease", err)
 	}
 	put(t, ctx, root, "hoo", "x", clientv3.WithLease(id))
+	w.settleAsRoot(t, ctx) // a member of etcd checks only the keys that it has applied
 	_, err := user.TimeToLive(ctx, id, clientv3.WithAttachedKeys())
 	wantError(t, "a lease with a key that the user may not read", err, permissionDenied)
 	if s := remainingTTL(t, ctx, user, id); s <= 0 {
@@ -370,9 +377,10 @@ func doMemberRights(t *testing.T, ctx context.Context, w *world) {
 	f := w.startAnother(t, "--strict-reconfig-check=false")
 	root, user := f.enableAuth(t, ctx)
 	if f.Members > 1 {
-		here := get[*clientv3.StatusResponse](t)(root.Status(ctx, f.Endpoints()[0])).Header.MemberId
+		status := get[*clientv3.StatusResponse](t)(root.Status(ctx, f.Endpoints()[0]))
 		list := members(t, ctx, root)
-		at := slices.IndexFunc(list, func(m *pb.Member) bool { return m.ID != here })
+		// Remove a follower. After the removal of its leader, etcd can fail the next login with "leader changed".
+		at := slices.IndexFunc(list, func(m *pb.Member) bool { return m.ID != status.Header.MemberId && m.ID != status.Leader })
 		_, err := user.MemberRemove(ctx, list[at].ID)
 		wantError(t, "removal by a user", err, permissionDenied)
 		r := get[*clientv3.MemberRemoveResponse](t)(f.as(t, "root", 0).MemberRemove(ctx, list[at].ID))
