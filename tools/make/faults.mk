@@ -81,8 +81,8 @@ formations: ## form FORMATIONS (20) clusters of processes in network namespaces,
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED)
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED) -processes 3 -expect 1
 
-deployments: ## under load, replace three copies of an embedding program 20 times one by one and 20 times all at once, and scale it 10 times from one copy to five and back
-	go test -tags long ./examples/cluster -run 'TestDeployments|TestScaling' -count=1 -v -timeout 1h -deployments 20 -rounds 10 -election-timeout 1s
+deployments: ## under load, replace three copies of an embedding program DEPLOYMENTS (20) times one by one and as often all at once, and scale it 10 times from one copy to five and back
+	go test -tags long ./examples/cluster -run 'TestDeployments|TestScaling' -count=1 -v -timeout 1h -deployments $(DEPLOYMENTS) -rounds 10 -election-timeout 1s
 
 soak: ## check that seven members in zones return to their planned shape after FAULTS (30) failures, with seed SEED (1); needs root, iproute2 and nftables
 	go -C test/programs run ./soak -faults $(or $(FAULTS),30) -seed $(SEED)
