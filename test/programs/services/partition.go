@@ -24,7 +24,8 @@ var forwarders = []string{"127.0.0.1:5301", "127.0.0.1:5302", "127.0.0.1:" + for
 
 // partition checks that DNS resolvers and HAProxy avoid a member that is cut off from the leader. It also checks that they keep working
 // when the whole cluster has no leader.
-func (t *test) partition(ctx context.Context) error {
+func (t *test) partition(ctx context.Context) (failure error) {
+	defer func() { failure = errors.Join(failure, reconnect()) }() // later parts use the same addresses
 	var in [2]*instance
 	for i := range in {
 		var err error
@@ -48,22 +49,22 @@ func (t *test) partition(ctx context.Context) error {
 		step{"n1 restarts with its own group ID", func() error { return t.restartWithGroup(ctx) }},
 		step{"all clients find the instance", func() error {
 			err := errors.Join(put("web", old), t.startDNSMasq(members), t.startUnbound(members), t.startCoreDNS(members), t.startHAProxy())
-			return errors.Join(err, holdForwarded(ctx, old, 1, "web"))
+			return errors.Join(err, holdForwarded(ctx, query, old, 1, "web"))
 		}},
 		step{"n1 loses its peers, the instance moves, and a new service starts", func() error {
 			return errors.Join(t.cutOff(ctx, 0), put("web", moved), put("api", moved))
 		}},
-		step{"no client receives the old address or a denial", func() error { return holdForwarded(ctx, moved, 100, "web", "api") }},
+		step{"no client receives the old address or a denial", func() error { return holdForwarded(ctx, query, moved, 100, "web", "api") }},
 		step{"n1 returns", func() error {
-			_, err := cluster.Run("nft", "flush ruleset")
-			return errors.Join(err, t.awaitAnswer(ctx, "api", answer{addrs: []string{moved.addr}}))
+			return errors.Join(reconnect(), t.awaitAnswer(ctx, "api", answer{addrs: []string{moved.addr}}))
 		}},
 		step{"all clients receive the last addresses while no member has a leader", func() error {
-			return errors.Join(t.cutOff(ctx, 0, 1, 2), holdForwarded(ctx, moved, 3, "web"))
+			return errors.Join(t.cutOff(ctx, 0, 1, 2), holdForwarded(ctx, query, moved, 3, "web"))
 		}},
 		step{"all clients receive the last addresses from the only running member", func() error {
 			t.killMembers(t.Members[1])
-			return holdForwarded(ctx, moved, 3, "web")
+			// Unbound needs seconds to try the killed members, and by default drops each query that takes more than 1.9 s.
+			return holdForwarded(ctx, queryUntilAnswered, moved, 3, "web")
 		}},
 	)
 }
@@ -119,13 +120,32 @@ func (t *test) cutOff(ctx context.Context, members ...int) error {
 	return nil
 }
 
+// reconnect removes the firewall rules of [test.cutOff].
+func reconnect() error {
+	_, err := cluster.Run("nft", "flush ruleset")
+	return err
+}
+
+type queryFunc func(ctx context.Context, server, name string) (answer, error)
+
+// queryUntilAnswered is like [query], but sends the query up to ten times if it gets no response.
+func queryUntilAnswered(ctx context.Context, server, name string) (a answer, err error) {
+	for range 10 {
+		a, err = query(ctx, server, name)
+		if !os.IsTimeout(err) {
+			break
+		}
+	}
+	return a, err
+}
+
 // holdForwarded waits until all DNS forwarders and HAProxy direct clients only to the given service instance. It then checks repeatedly
 // that this stays true.
-func holdForwarded(ctx context.Context, want *instance, rounds int, names ...string) error {
+func holdForwarded(ctx context.Context, ask queryFunc, want *instance, rounds int, names ...string) error {
 	check := func(ctx context.Context) error {
 		for _, server := range forwarders {
 			for _, name := range names {
-				got, err := query(ctx, server, name)
+				got, err := ask(ctx, server, name)
 				if err != nil || !slices.Equal(got.addrs, []string{want.addr}) {
 					return fmt.Errorf("%s returned %v and the error %v for %s, want %s", server, got.addrs, err, name, want.addr)
 				}
