@@ -36,7 +36,7 @@ async function inPage(state) {
     try {
       m.parseLines(new TextEncoder().encode(line.slice(0, 1 + random(line.length)) + text() + line.slice(random(line.length))));
     } catch (error) {
-      expect('error of an import', error.message, /^line \d+: /.test(error.message), true);
+      expect('error of an import', error.message, /^(line \d+: |the file is not in JSON lines)/.test(error.message), true);
     }
     quoted.push([m.quote(key), btoa(key)]);
   }
