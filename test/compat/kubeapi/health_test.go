@@ -83,8 +83,9 @@ func testMetrics(t *testing.T, servers []*server) {
 // Patterns of log messages.
 var (
 	aboutStore = regexp.MustCompile(`etcd|rpc error|watch chan error|mvcc|grpc|transport:|storage error`)
-	// Errors that the tests cause intentionally.
-	intentional = regexp.MustCompile(`etcdserver: (request is too large|mvcc: required revision has been compacted)`)
+	// Errors that the tests cause intentionally. In a slow run, a server's periodic check of its cache also meets the compactions.
+	intentional = regexp.MustCompile(`etcdserver: (request is too large|mvcc: required revision has been compacted)|` +
+		`failed calculating etcd digest: The resourceVersion for the provided list is too old`)
 	// Errors that are permitted while members are stopped.
 	permittedDuringOutage = regexp.MustCompile(`connection (refused|reset by peer|error)|broken pipe|EOF|` +
 		`code = (Unavailable|DeadlineExceeded|Canceled)|context (deadline exceeded|canceled)|etcdserver: (leader changed|no leader|request timed out)`)
