@@ -6,6 +6,9 @@ bench-backups: ## measure puts, memory and a restore with scheduled backups; nee
 bench-console: browser-tools ## measure the first view of the web console, a tree with KEYS (1000000) keys, and the CPU time of an open page
 	KEYS=$(KEYS) node test/browser/measure.js
 
+bench-services: ## compare DNS queries with CoreDNS, and measure the renewals of 50,000 instances; needs root, iproute2 and Debian
+	go -C test/programs run ./services -parts bench-dns,bench-leases
+
 bench-scale: build ## under load, restart, extend, back up and restore three members with KEYS (1000000) keys
 	go -C test/bench run ./scale -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
 

@@ -65,7 +65,7 @@ rolls: ## run ROLLS (50) rolling restarts and ROLLS leadership transfers with 1,
 	go -C test/programs run ./faults -kinds roll -clients 20 -rate 50 -faults $(ROLLS) -seed $(SEED)
 	go -C test/programs run ./faults -kinds move -clients 20 -rate 50 -faults $(ROLLS) -seed $(SEED)
 
-services: ## test service discovery with faults, real DNS clients and proxies, and measure it, with seed SEED (1); needs root, iproute2 and Debian
+services: ## test service discovery with faults, real DNS clients and proxies, with seed SEED (1); needs root, iproute2 and Debian
 	go -C test/programs run ./services -seed $(SEED)
 
 templates: ## send requests through nginx and HAProxy, which follow a service with concord template, and measure its delay; needs root, iproute2 and Debian

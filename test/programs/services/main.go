@@ -3,7 +3,7 @@
 // Command services tests service discovery with real processes: three members, instances of
 // services, and real DNS clients and proxies. The command needs root, iproute2 and Debian.
 //
-//	go -C test/programs run ./services                    all parts except retention
+//	go -C test/programs run ./services                    all parts except retention and the benchmarks
 //	go -C test/programs run ./services -quick             the guarantees, in about 40 seconds
 //	go -C test/programs run ./services -parts faults -duration 10m -seed 2
 //
@@ -80,7 +80,7 @@ var parts = []part{
 
 const (
 	quickParts   = "faults,quorum,mass-failure,checks"
-	defaultParts = quickParts + ",clients,records,partition,proxies,templates,bench-template,bench-dns,bench-leases"
+	defaultParts = quickParts + ",clients,records,partition,proxies,templates"
 )
 
 func main() {
