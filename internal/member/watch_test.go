@@ -5,6 +5,7 @@ import (
 	"iter"
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -96,9 +97,13 @@ func waitParked(t *testing.T, n *Node, open int) {
 }
 
 // TestParkedWatchEnds checks each event that ends a parked watch, and that the other watches continue.
-func TestParkedWatchEnds(t *testing.T) {
+// It counts goroutines, so it must not run in parallel with other tests.
+func TestParkedWatchEnds(t *testing.T) { synctest.Test(t, testParkedWatchEnds) }
+
+func testParkedWatchEnds(t *testing.T) {
 	n := open(t, t.TempDir())
 	enableAuth(t, n)
+	synctest.Wait() // the background tasks of the member start further goroutines
 	before := runtime.NumGoroutine()
 	ctx, cancel := context.WithCancel(withUser(t, n, "alice"))
 	canceled, _, canceledEnd := startWatchAs(ctx, n, "a")
