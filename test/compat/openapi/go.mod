@@ -4,8 +4,15 @@ go 1.26.8
 
 replace github.com/concord-kv/concord => ../../../
 
+// The validator asks for newer versions than those of the program.
+replace (
+	golang.org/x/net => golang.org/x/net v0.61.0
+	golang.org/x/sync => golang.org/x/sync v0.24.0
+	golang.org/x/text => golang.org/x/text v0.43.0
+)
+
 require (
-	github.com/concord-kv/concord v0.0.0
+	github.com/concord-kv/concord v0.0.0-00010101000000-000000000000
 	github.com/pb33f/go-yaml v0.2.0
 	github.com/pb33f/libopenapi v0.43.2
 	github.com/pb33f/libopenapi-validator v0.16.5

@@ -1,0 +1,40 @@
+package lint
+
+import (
+	"regexp"
+	"testing"
+)
+
+var (
+	requireLine = regexp.MustCompile(`(?m)^(?:\t|require )(\S+) (v\S+)`)
+	replaceLine = regexp.MustCompile(`(?m)^(?:\t|replace )(\S+) => \S+ (v\S+)`)
+)
+
+// versionsIn returns the version of each dependency in a go.mod file. A replacement overrides a requirement.
+func versionsIn(t *testing.T, file string) map[string]string {
+	t.Helper()
+	text, versions := readFiles(t, file), map[string]string{}
+	for _, line := range []*regexp.Regexp{requireLine, replaceLine} {
+		for _, match := range line.FindAllStringSubmatch(text, -1) {
+			versions[match[1]] = match[2]
+		}
+	}
+	if len(versions) == 0 {
+		t.Fatalf("%s has no dependencies", file)
+	}
+	return versions
+}
+
+// These modules compile Concord in .ci/run. With another version of a library, they would not test the code of the program.
+// Each difference, also in the placeholder for Concord's own version, makes the go command compile Concord again.
+func TestModulesUseTheLibrariesOfTheProgram(t *testing.T) {
+	want := versionsIn(t, "go.mod")
+	want[module] = "v0.0.0-00010101000000-000000000000"
+	for _, file := range []string{"test/programs/go.mod", "test/compat/go.mod", "test/compat/openapi/go.mod"} {
+		for name, got := range versionsIn(t, file) {
+			if version, ok := want[name]; ok && got != version {
+				t.Errorf("%s has %s %s, want %s", file, name, got, version)
+			}
+		}
+	}
+}
