@@ -406,11 +406,17 @@ run_one() {
 
 report() {
 	set +e
-	kill "${writer:-}"
+	[ -z "${writer:-}" ] || kill "$writer"
 	if [ "$2" = 0 ]; then
 		echo "ok $1, in $SECONDS s" && grep '^result:' log
 	else
-		echo "FAILED $1" && tail -n 30 log && kubectl get pods && kubectl logs -l app.kubernetes.io/instance --prefix --tail=8
+		echo "FAILED $1"
+		tail -n 30 log
+		kubectl get pods
+		for pod in $(kubectl get pods -o name); do
+			kubectl logs "$pod" --prefix --tail=8 --previous
+			kubectl logs "$pod" --prefix --tail=8
+		done
 	fi >&3
 	kubectl delete statefulset --all --wait=false
 }
