@@ -97,7 +97,7 @@ func waitParked(t *testing.T, n *Node, open int) {
 }
 
 // TestParkedWatchEnds checks each event that ends a parked watch, and that the other watches continue.
-// It counts goroutines, so it must not run in parallel with other tests.
+// It must not call t.Parallel, because runtime.NumGoroutine would also count the goroutines of other tests.
 func TestParkedWatchEnds(t *testing.T) { synctest.Test(t, testParkedWatchEnds) }
 
 func testParkedWatchEnds(t *testing.T) {

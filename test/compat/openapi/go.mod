@@ -4,7 +4,7 @@ go 1.26.8
 
 replace github.com/concord-kv/concord => ../../../
 
-// The validator asks for newer versions than those of the program.
+// Use the versions of the main go.mod, although libopenapi-validator requires newer ones.
 replace (
 	golang.org/x/net => golang.org/x/net v0.61.0
 	golang.org/x/sync => golang.org/x/sync v0.24.0
