@@ -90,8 +90,8 @@ func (c *Client) refresh() {
 		return
 	}
 	c.refreshed = time.Now()
-	if c.loadEndpoints != nil {
-		if addresses := c.loadEndpoints(); len(addresses) > 0 {
+	if c.cfg.LoadEndpoints != nil {
+		if addresses := c.cfg.LoadEndpoints(); len(addresses) > 0 {
 			_ = c.configure(addresses) // after an error, the old endpoints remain
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
@@ -32,6 +33,9 @@ type Config struct {
 	// Profile is the path of a file with connection settings; [LoadProfile] sets it. After a failure, the client reloads the endpoints
 	// and the token from this file. If you override Endpoints or Token before calling [New], that setting is never reloaded.
 	Profile string
+	// If LoadEndpoints is set, the client calls it after a failure, at most once per second. A result that is not empty replaces
+	// Endpoints. The function must return quickly, and must not call the client.
+	LoadEndpoints func() []string
 	// LearnMembers lets the client fail over to Concord members that are not listed in Endpoints. The client reads the member list in
 	// the background. It sends credentials to a new address only after the expected member has responded there.
 	//
@@ -85,6 +89,9 @@ type Config struct {
 	// the client rejects only requests that no server accepts. The server also checks its own
 	// limits.
 	Limits kv.Limits
+
+	// loaded is the content of the file when [LoadProfile] read it, or nil.
+	loaded *profile.Profile
 }
 
 func (c Config) withDefaults() Config {
@@ -178,10 +185,9 @@ type Client struct {
 	ids     requestIDs
 	running sync.WaitGroup
 
-	// listMu guards the fields below. It must also be held to replace the endpoint list, [Client.all].
-	listMu        sync.Mutex
-	refreshed     time.Time
-	loadEndpoints func() []string // nil without a profile
+	// listMu guards refreshed. It must also be held to replace the endpoint list, [Client.all].
+	listMu    sync.Mutex
+	refreshed time.Time
 }
 
 var _ kv.Store = (*Client)(nil)

@@ -36,6 +36,7 @@ func LoadProfile(name string) (cfg Config, err error) {
 		return cfg, err
 	}
 	cfg = Config{Endpoints: p.Endpoints, Profile: p.Path, Token: p.Token, User: p.User, JWTSource: p.JWTSource, LoadToken: p.TokenLoader()}
+	cfg.loaded = p.Original()
 	cfg.LoadTLS, err = p.TLS()
 	return cfg, err
 }
@@ -43,20 +44,18 @@ func LoadProfile(name string) (cfg Config, err error) {
 // followProfile makes the client reload its endpoints and its token from the file [Config.Profile] after a failure. A setting is not
 // reloaded if the caller has set a different value in [Config].
 func (c *Client) followProfile() {
-	first := profile.Reload(c.cfg.Profile)
+	// Compare with what LoadProfile has read. Otherwise, a later change of the file would look like a value of the caller.
+	first := c.cfg.loaded
+	if first == nil || first.Path != c.cfg.Profile {
+		first = profile.Reload(c.cfg.Profile)
+	}
 	if first == nil {
 		return
 	}
-	current := func() *profile.Profile {
-		if p := profile.Reload(first.Path); p != nil && p.Cluster == first.Cluster {
-			return p
-		}
-		return new(profile.Profile)
-	}
-	if slices.Equal(first.Endpoints, c.cfg.Endpoints) {
-		c.loadEndpoints = func() []string { return current().Endpoints }
+	if slices.Equal(first.Endpoints, c.cfg.Endpoints) && c.cfg.LoadEndpoints == nil {
+		c.cfg.LoadEndpoints = func() []string { return first.Current().Endpoints }
 	}
 	if first.Token == c.cfg.Token && c.cfg.LoadToken == nil {
-		c.cfg.LoadToken = func() string { return current().Token }
+		c.cfg.LoadToken = func() string { return first.Current().Token }
 	}
 }

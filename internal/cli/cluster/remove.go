@@ -79,6 +79,7 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	if id.Authorities != "" && m.Name != "" {
 		others := slices.DeleteFunc(members, func(o kv.Member) bool { return o.ID == m.ID })
 		cfg.Endpoints = slices.Concat(cmdutil.Interleave(others, func(o kv.Member) []string { return o.ClientAddrs }), cfg.Endpoints)
+		cfg.LoadEndpoints = nil // the profile may list only the removed member
 		result.lockOut(ctx, cfg, m.Name, others)
 	}
 	text := memberLabel(&m) + " removed"

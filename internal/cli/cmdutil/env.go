@@ -104,11 +104,11 @@ func (env *Env) ClientConfig() (cfg client.Config, err error) {
 		}
 		p.Endpoints = splitEndpoints(env.Endpoints) // see ForEndpoint
 		cfg, err = env.ProfileConfig(p, password)
-		cfg.Profile = p.Path
 		cfg.LoadToken = env.tokenLoader(env.credentials.tokenFile)
 		if cfg.LoadToken == nil {
 			cfg.LoadToken = p.TokenLoader()
 		}
+		env.followProfile(&cfg)
 		return cfg, err
 	}
 	if cfg, err = env.baseConfig(splitEndpoints(env.Endpoints)); err != nil {

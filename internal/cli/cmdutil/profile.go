@@ -93,6 +93,24 @@ func (env *Env) Profile() (*profile.Profile, error) {
 	return c.loaded, c.err
 }
 
+// followProfile makes a client read its token and its endpoints again after a failure, if they come from the profile.
+func (env *Env) followProfile(cfg *client.Config) {
+	first := env.profile.loaded.Original()
+	if cfg.Token == first.Token && cfg.LoadToken == nil {
+		cfg.LoadToken = func() string { return first.Current().Token }
+	}
+	if env.HasEndpointsFlag() || env.command == nil {
+		return
+	}
+	withInherited := cfg.Endpoints // see inheritMembers
+	cfg.LoadEndpoints = func() []string {
+		if current := first.Current().Endpoints; !slices.Equal(current, first.Endpoints) {
+			return current
+		}
+		return withInherited
+	}
+}
+
 func (env *Env) profileName() (string, error) {
 	switch {
 	case env.changed("profile") && env.profile.flag == "":

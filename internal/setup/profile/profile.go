@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -54,6 +55,8 @@ type Profile struct {
 	// Name identifies the profile in messages to the user. Path is the absolute path of the profile's file.
 	Name string `json:"-"`
 	Path string `json:"-"`
+
+	original *Profile // the unchanged result of Load, or nil
 }
 
 // Dir returns the directory with the profiles of this user.
@@ -162,7 +165,18 @@ func Load(name string) (*Profile, error) {
 		*p = current
 		p.update()
 	}
+	p.original = new(*p)
+	p.Endpoints = slices.Clone(p.Endpoints)
 	return p, nil
+}
+
+// Original returns p as [Load] has read it. A field that differs from the result was set by the caller, and must not follow later changes
+// of the file. If p was not loaded from p.Path, Original returns the result of [Reload].
+func (p *Profile) Original() *Profile {
+	if p.original != nil && p.original.Path == p.Path {
+		return p.original
+	}
+	return Reload(p.Path)
 }
 
 func readFile(path string) ([]byte, error) {
@@ -239,7 +253,7 @@ func (p *Profile) TLS() (func() *tls.Config, error) {
 			return nil, kv.Errorf(kv.InvalidArgument, "invalid profile %s: authorities %w", p.Path, err)
 		}
 		// Do not reload the CA certificates from the profile's file if that file is unreadable, or if a flag has overridden them.
-		if saved := Reload(trusted.path); saved == nil || saved.Authorities != p.Authorities {
+		if saved := p.Original(); saved == nil || saved.Authorities != p.Authorities {
 			trusted.path = ""
 		}
 	}

@@ -142,6 +142,15 @@ func Reload(path string) *Profile {
 	return p
 }
 
+// Current returns the present content of the file of p. The result is empty if the file cannot be read again, or now belongs to another
+// cluster.
+func (p *Profile) Current() Profile {
+	if now := Reload(p.Path); now != nil && now.Cluster == p.Cluster {
+		return *now
+	}
+	return Profile{}
+}
+
 // adopt updates the CA certificates that the client trusts, and saves them in the client's profile. The new certificates come from a
 // verified TLS handshake with a member.
 func (t *trust) adopt(state *tls.ConnectionState) {
