@@ -112,8 +112,12 @@ func TestOneTeamCannotStopAnother(t *testing.T) {
 		},
 		func() { // old values of the size of the memory, which is many times that of the journal
 			for range 500 {
-				f.must(put(0))
-				f.must(f.root.Put(ctx, "other", "x"))
+				poll.Until(t, "the rate limit of b/ admits a put", func() bool {
+					err = put(0)
+					f.must(f.root.Put(ctx, "other", "x"))
+					return !errors.Is(err, kv.ErrOverloaded)
+				})
+				f.must(err)
 			}
 			poll.Until(t, "the journal removes records of b/", func() bool {
 				page, err := f.greedy.Records(ctx, kv.HistoryQuery{NoChanges: true, Limit: 1000})

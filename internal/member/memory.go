@@ -17,6 +17,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	var last memoryReport
 	for {
 		full, changed := n.memory.Measure(time.Now())
+		n.memory.SetReclaimable(n.reclaimableBytes())
 		n.replica.SetMemory(n.memory.ForReplica())
 		if changed {
 			n.memoryChanged(full)
@@ -46,6 +47,11 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		case <-wakeup.After(n.memory.Interval()):
 		}
 	}
+}
+
+// reclaimableBytes returns how much memory becomes free after a compaction for lack of memory, once the open views have closed.
+func (n *Node) reclaimableBytes() int64 {
+	return max(0, n.machine.Status().HistoryBytes-n.memory.MinHistory()) + n.machine.StateStats().Pinned
 }
 
 // neededFullVoter returns a voter that is out of memory but needed for a majority, or the zero value.

@@ -103,7 +103,7 @@ func (n *Node) reserveUpload(ctx context.Context, size int64) error {
 	// Compute how much memory a compaction could free. Do so before BeginUpload: if that call fails and a compaction runs right after
 	// it, there would seem to be nothing to free, and the upload would be rejected needlessly.
 	retain := n.memory.MinHistory()
-	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
+	reclaimable := n.reclaimableBytes()
 	err := n.memory.BeginUpload(ctx, size)
 	if !errors.Is(err, kv.ErrNoMemory) || n.cfg.Compaction != nil {
 		return err

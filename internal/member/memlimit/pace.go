@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/kv"
@@ -17,15 +18,22 @@ const (
 	// paceBurst sets the burst size of the write rate limit: burst = rate * paceBurst, such as 1 MB at 4 MB/s. Writes beyond the burst
 	// must wait. A write that would wait longer than maxPaceWait is rejected.
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
+	// While old revisions occupy memory, up to 1/paceReserveShare of the memory limit does not count as free for the write rate.
+	paceReserveShare = 16
 )
 
 // paces limits the write rate of each key prefix that has a quota.
 type paces struct {
+	reclaimable atomic.Int64
+
 	mu sync.Mutex
 	// For each key prefix, this map holds the time until which earlier writes have used up the rate limit. A new write waits if that
 	// time is more than paceBurst away.
 	until map[string]time.Time
 }
+
+// SetReclaimable tells [Monitor.Pace] how many bytes of old revisions, beyond [Monitor.MinHistory], are still in memory.
+func (m *Monitor) SetReclaimable(bytes int64) { m.paces.reclaimable.Store(bytes) }
 
 // Pace delays a write of the given size in bytes to a key prefix that has a quota. Quotas do not count old revisions, so a fast writer
 // could otherwise fill the memory with them.
@@ -34,6 +42,8 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	if m.limit == 0 || free < 0 {
 		return nil
 	}
+	// A slow journal, snapshot or backup can keep compacted revisions in memory. Meanwhile, a fast writer must leave memory for the others.
+	free -= min(m.paces.reclaimable.Load(), m.limit/paceReserveShare)
 	// The permitted write rate is the free memory divided by paceTime. Compute how long this write takes at that rate.
 	available := max(free, m.limit/fullHistory, size)
 	cost := time.Duration(float64(paceTime) * float64(size) / float64(available))

@@ -29,3 +29,22 @@ func TestPaceDelaysOnlyFastPrefix(t *testing.T) {
 		}
 	})
 }
+
+// A slow journal, snapshot or backup can keep compacted revisions in memory.
+func TestPaceLeavesMemoryWhileOldRevisionsRemain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 256 << 10
+		var history int64
+		m := New(128<<20, func() int64 { return history }, func() int64 { return 30 << 20 })
+		for began := time.Now(); time.Since(began) < 3*time.Minute; time.Sleep(10 * time.Millisecond) {
+			m.Measure(time.Now())
+			m.SetReclaimable(max(0, history-m.MinHistory()))
+			if err := m.Admit(t.Context(), size); err != nil {
+				t.Fatalf("after %v, a write to another prefix fails: %v", time.Since(began), err)
+			}
+			if m.Pace(t.Context(), "greedy/", size, func() bool { return false }) == nil {
+				history += size
+			}
+		}
+	})
+}
