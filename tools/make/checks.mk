@@ -12,9 +12,7 @@ UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection
 LONG ?= 10m
 
 fuzz-long: ## fuzz all decoders of unauthenticated input, for LONG (10m) each
-	for target in $(UNAUTHENTICATED); do \
-		echo "$$target"; go test $${target%%:*} -run '^$$' -fuzz "^$${target##*:}\$$" -fuzztime $(LONG) -fuzzminimizetime 300x -parallel 1 -timeout 0 || exit 1; \
-	done
+	.ci/fuzz $(LONG) $(UNAUTHENTICATED)
 
 secrets: ## search the output and the files of one member and of three members for secrets
 	go test -tags long ./cmd/concord -run '^(TestScannerFindsLeaks|TestSecrets)' -count=1 -v -timeout 30m
