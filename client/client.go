@@ -33,8 +33,8 @@ type Config struct {
 	// Profile is the path of a file with connection settings; [LoadProfile] sets it. After a failure, the client reloads the endpoints
 	// and the token from this file. If you override Endpoints or Token before calling [New], that setting is never reloaded.
 	Profile string
-	// If LoadEndpoints is set, the client calls it after a failure, at most once per second. A result that is not empty replaces
-	// Endpoints. The function must return quickly, and must not call the client.
+	// LoadEndpoints, if set, returns the current addresses of the members, or nil to keep the old ones. The client calls it when an
+	// endpoint fails, at most once per second. The client holds a lock meanwhile, so the function must not block or use the client.
 	LoadEndpoints func() []string
 	// LearnMembers lets the client fail over to Concord members that are not listed in Endpoints. The client reads the member list in
 	// the background. It sends credentials to a new address only after the expected member has responded there.

@@ -53,7 +53,7 @@ func TestProfileAndChildVariables(t *testing.T) {
 	}
 }
 
-// brokenMembers close each connection, so that a client tries all its endpoints.
+// brokenMembers records which addresses a client dials. Its listeners close each connection, so the client tries all its endpoints.
 type brokenMembers struct {
 	mu        sync.Mutex
 	contacted []string
@@ -187,7 +187,7 @@ func TestCommandFollowsAuthoritiesOfProfile(t *testing.T) {
 	}
 }
 
-// startCommand returns the options of a command that has read its profile.
+// startCommand parses the flags and loads the profile, as a CLI command does before it connects.
 func startCommand(t *testing.T, args ...string) *Env {
 	env, cmd := NewEnv(Streams{}), &cobra.Command{Annotations: Properties(AnyMember)}
 	env.AddConnectionFlags(cmd)

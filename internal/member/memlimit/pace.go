@@ -18,7 +18,7 @@ const (
 	// paceBurst sets the burst size of the write rate limit: burst = rate * paceBurst, such as 1 MB at 4 MB/s. Writes beyond the burst
 	// must wait. A write that would wait longer than maxPaceWait is rejected.
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
-	// While old revisions occupy memory, up to 1/paceReserveShare of the memory limit does not count as free for the write rate.
+	// While old revisions wait to be freed, [Monitor.Pace] holds back up to 1/paceReserveShare of the memory limit for other clients.
 	paceReserveShare = 16
 )
 
@@ -42,7 +42,7 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	if m.limit == 0 || free < 0 {
 		return nil
 	}
-	// A slow journal, snapshot or backup can keep compacted revisions in memory. Meanwhile, a fast writer must leave memory for the others.
+	// Hold back memory for other clients. Compaction cannot free old revisions while a backup, a snapshot or the journal reads them.
 	free -= min(m.paces.reclaimable.Load(), m.limit/paceReserveShare)
 	// The permitted write rate is the free memory divided by paceTime. Compute how long this write takes at that rate.
 	available := max(free, m.limit/fullHistory, size)

@@ -170,8 +170,8 @@ func Load(name string) (*Profile, error) {
 	return p, nil
 }
 
-// Original returns p as [Load] has read it. A field that differs from the result was set by the caller, and must not follow later changes
-// of the file. If p was not loaded from p.Path, Original returns the result of [Reload].
+// Original returns the settings that were in the profile's file when [Load] read it. Compare p with them to find the fields that a flag
+// or the caller has overridden. If p was not loaded from p.Path, Original reads that file now, and returns nil if this fails.
 func (p *Profile) Original() *Profile {
 	if p.original != nil && p.original.Path == p.Path {
 		return p.original
