@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -204,12 +205,24 @@ func TestOpenDataAfterRotation(t *testing.T) {
 	}
 }
 
-// TestOpenDirectoryWithAllSections opens a directory and a backup of version 0.4.0. They have data in each section of the
-// state format 8, except for unfinished uploads. The key b is newer than the backup.
+// TestOpenDirectoryWithAllSections opens directories and backups of released versions. They have
+// data in each section of the state format 8, except for unfinished uploads. The key b is newer
+// than the backup.
 func TestOpenDirectoryWithAllSections(t *testing.T) {
 	t.Parallel()
+	for version, commit := range map[string]string{"0.4.0": "bdbc6257", "0.5.0": "f068fbe3"} {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			checkArchiveWithAllSections(t, commit)
+		})
+	}
+}
+
+// checkArchiveWithAllSections opens the directory and restores the backup of a released commit.
+func checkArchiveWithAllSections(t *testing.T, commit string) {
+	t.Helper()
 	dir := t.TempDir()
-	extract(t, filepath.Join("testdata", "bdbc6257.tar.gz"), dir)
+	extract(t, filepath.Join("testdata", commit+".tar.gz"), dir)
 	checkAllSections(t, filepath.Join(dir, "d", "snap"))
 	data, err := os.ReadFile(filepath.Join(dir, "file.backup"))
 	checkErr(t, "read the backup", err, nil)
@@ -231,6 +244,31 @@ func TestOpenDirectoryWithAllSections(t *testing.T) {
 		d, _ := n.doctor.Diagnose(t.Context(), kv.DiagnosisRequest{Since: math.MaxInt64})
 		return slices.ContainsFunc(d.Events, func(e kv.ClusterEvent) bool { return strings.HasPrefix(e.Text, "cluster formed") })
 	})
+}
+
+// TestReleasedEndRecord checks that this version understands the file wal/end of version 0.5.0.
+// A successful start does not show this, because a member ignores an invalid record.
+func TestReleasedEndRecord(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	extract(t, filepath.Join("testdata", "f068fbe3.tar.gz"), dir)
+	dir = filepath.Join(dir, "d", "wal")
+	report, err := wal.Verify(vfs.OS(), dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Replace the second half of the log with zeros. Only the end record reveals this loss.
+	segment := report.Segments[0]
+	const sector = 512
+	checkErr(t, "shorten the segment", os.Truncate(segment.File, segment.Used/2/sector*sector), nil)
+	checkErr(t, "extend the segment", os.Truncate(segment.File, segment.Size), nil)
+	_, err = wal.Verify(vfs.OS(), dir)
+	if _, ok := errors.AsType[*wal.CorruptError](err); !ok {
+		t.Errorf("Verify returned %v, want damage", err)
+	}
+	checkErr(t, "remove the end record", os.Remove(filepath.Join(dir, "end")), nil)
+	_, err = wal.Verify(vfs.OS(), dir)
+	checkErr(t, "verify without the end record", err, nil)
 }
 
 // checkAllSections checks the newest snapshot in dir without a member, in which credentials would expire. For a

@@ -15,7 +15,7 @@ bench-scale: build ## under load, restart, extend, back up and restore three mem
 bench: bench-release bench-scale ## measure the main figures of docs/contributing/benchmarks.md
 
 # The last release. Further commits can follow after commas.
-RELEASES ?= bdbc6257
+RELEASES ?= f068fbe3
 bench-release: NETWORK = -rounds 7
 bench-release: ## compare the working tree with RELEASES (the last release) and with etcd, using etcd's benchmark tool (downloads etcd)
 	go build -ldflags='-s -w' -o bin/concord-stripped ./cmd/concord

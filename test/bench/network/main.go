@@ -1,7 +1,7 @@
 // Command network compares Concord with its earlier commits and with etcd, or with ZooKeeper. It prints the figures of
 // docs/contributing/benchmarks.md. Every member is a process, and the stores run in alternating rounds.
 //
-//	go run ./network -concord ../../bin/concord -releases bdbc6257
+//	go run ./network -concord ../../bin/concord -releases f068fbe3
 //	go run ./network -concord ../../bin/concord -zookeeper
 package main
 

@@ -47,7 +47,7 @@ func (t *upgradeTest) keepHistory(ctx context.Context) error {
 		return err
 	}
 	upgrade := t.replaceAll
-	if t.isLast {
+	if t.withRoundTrip {
 		upgrade = t.roundTrip
 	}
 	if err := upgrade(ctx); err != nil {

@@ -4,8 +4,9 @@
 // The program replaces three released members one after the other while clients write. It stops a member as soon as 'concord cluster
 // status' reports that the next member can be replaced. It downgrades to the released version during the upgrade, and also afterwards if
 // the status reports that this is possible. No write may fail, and each member must return every write. A second test enables history after
-// the upgrade. A third test forms a new cluster from members of both versions, and a fourth opens backups and profiles. For the last
-// release, the second test upgrades, downgrades and upgrades again instead, with clean stops and kills.
+// the upgrade. A third test forms a new cluster from members of both versions, and a fourth opens
+// backups and profiles. For version 0.4.0 and later, the second test upgrades, downgrades and
+// upgrades again instead, with clean stops and kills.
 //
 //	go -C test/programs run ./upgrade
 package main
@@ -20,6 +21,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,7 +37,7 @@ type upgradeTest struct {
 	cluster.Workspace // contains the new program
 	released          string
 	hasHistory        bool   // the released program has feature level 2
-	isLast            bool   // the released program is lastRelease
+	withRoundTrip     bool   // the released program is in roundTripReleases
 	name              string // of the current cluster
 	*cluster.Cluster         // the current cluster
 }
@@ -80,7 +82,7 @@ func (t *upgradeTest) run(ctx context.Context, release string) error {
 		if err != nil {
 			return err
 		}
-		one.isLast = commit == lastRelease
+		one.withRoundTrip = slices.Contains(roundTripReleases, commit)
 		one.hasHistory = strings.Contains(string(surface), "\ncommand concord undo\n")
 		if err := one.test(ctx); err != nil {
 			return fmt.Errorf("%w (data and logs are in %s)", err, one.Dir)
@@ -141,7 +143,7 @@ func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []s
 		return err
 	}
 	var pause time.Duration
-	if t.isLast {
+	if t.withRoundTrip {
 		pause = writePause
 	}
 	w, err := startWriter(ctx, t.Members, pause)

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// lastRelease is the commit of the newest released version.
-const lastRelease = "bdbc6257"
+// roundTripReleases contains the commits of the released versions that roundTrip tests.
+var roundTripReleases = []string{"bdbc6257", "f068fbe3"}
 
 // writePause slows down the writing clients in the longest upgrade test. Under full load, that test takes minutes on a busy machine.
 const writePause = 40 * time.Millisecond
