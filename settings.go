@@ -34,7 +34,8 @@ type Settings struct {
 // Compaction defines how many old revisions this member retains while it is the leader, as
 // the auto-compaction options of etcd do. The zero value retains all revisions.
 type Compaction struct {
-	// Age is how long old revisions are retained. Compaction may run up to a tenth of Age later.
+	// Age is how long old revisions are retained. A compaction can be late by a tenth of Age,
+	// plus 3 s.
 	Age time.Duration
 	// Revisions is the number of latest revisions that are retained, if Age is 0.
 	// Compaction runs every five minutes.

@@ -60,8 +60,9 @@ type Capabilities struct {
 	PeerScheme func() string
 	// Backup writes a backup in Concord's format. If it returns an error, the backup is incomplete.
 	Backup func(ctx context.Context, w io.Writer) error
-	// RevisionAt returns the revision that the store had at a past time, as measured by the cluster's clock ([Time]). The result can be
-	// a few seconds too old. It is 0 if the revision is unknown or compacted.
+	// RevisionAt returns the revision that the store had at a past time, as measured by the
+	// cluster's clock ([Time]). The result can be too old by 3 s plus a quarter of the time that
+	// has passed since then. It is 0 if the revision is unknown or compacted.
 	RevisionAt func(Time) Revision
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.

@@ -34,7 +34,8 @@ func (n *Node) compactor(l leader) *compaction.Scheduler {
 		cfg.OldestWatched = nil
 		switch {
 		case c.Age > 0:
-			cfg.Interval = min(c.Age, time.Hour) / 10
+			// A compaction may be late by a tenth of the age. Half of that is for the samples.
+			cfg.Interval = min(c.Age, time.Hour) / 20
 		case c.Revisions > 0:
 			cfg.Interval = 5 * time.Minute
 		default:

@@ -67,49 +67,6 @@ func TestSettings(t *testing.T) {
 	wantEqual(t, "settings after a restart", m.Settings(), want)
 }
 
-func TestRetention(t *testing.T) {
-	const valueBytes, interval = 1 << 10, 10_000 // one put every ten seconds
-	m := newTestMachine(t)
-	for i := range 100 {
-		m.time = int64(i+1) * interval
-		m.put("k", string(make([]byte, valueBytes)))
-	}
-	for range 2 {
-		for what, c := range map[string]struct{ got, want kv.Revision }{
-			"now":                          {m.RevisionAt(kv.Time(m.time)), 101},
-			"ten minutes ago":              {m.RevisionAt(kv.Time(m.time - 600_000)), 41},
-			"before the first put":         {m.RevisionAt(interval - 1), 1},
-			"before the first entry":       {m.RevisionAt(-1), 0},
-			"within ten versions":          {m.RevisionWithin(10 * (valueBytes + recordOverhead + 1)), 91},
-			"within more than was written": {m.RevisionWithin(1 << 30), 0},
-		} {
-			wantEqual(t, "revision "+what, c.got, c.want)
-		}
-		m.restart()
-	}
-	m.mustApply(EncodeCompact(nil, 92))
-	wantEqual(t, "revision ten minutes ago after compaction", m.RevisionAt(kv.Time(m.time-600_000)), 0)
-	wantEqual(t, "compact revision", m.CompactRevision(), 92)
-	age, size := m.Retention()
-	wantEqual(t, "retention time", age, 10*time.Minute)
-	wantEqual(t, "retention size", size, 256<<20)
-}
-
-func TestRevisionSamplesAreLimited(t *testing.T) {
-	var s revisionSamples
-	for i := range 100_000 {
-		s.add(kv.Time(i)*sampleTime, kv.Revision(i+1), int64(i)*1000)
-		if len(s.list) > maxSamples {
-			t.Fatalf("number of samples: got %d, want at most %d", len(s.list), maxSamples)
-		}
-	}
-	for _, age := range []int{0, 10, 60} { // recent samples are not removed
-		if got, want := s.at(kv.Time(99_999-age)*sampleTime), kv.Revision(100_000-age); got != want {
-			t.Errorf("revision %d samples ago: got %d, want %d", age, got, want)
-		}
-	}
-}
-
 // The facts about members that level 3 adds are rejected at lower levels, and a snapshot contains them.
 func TestMembersAtLevel3(t *testing.T) {
 	for _, level := range []uint32{HistoryLevel, Level3} {

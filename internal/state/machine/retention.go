@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 const recordOverhead = 64
 
 const (
-	maxSamples  = 256
+	maxSamples  = 256     // released versions cannot read more
 	sampleBytes = 4 << 20 // written bytes after which a new sample is added
 	sampleTime  = 2000    // milliseconds after which a new sample is added
 )
@@ -29,8 +30,9 @@ func (x revisionSample) isRecent(now kv.Time, written int64) bool {
 	return written-x.written < sampleBytes && now-x.time < sampleTime
 }
 
-// revisionSamples records the time and the total bytes written at selected revisions. The leader uses it to choose where to compact. It
-// is replicated, so a new leader has the same samples.
+// revisionSamples records the time and the total bytes written at selected revisions, for
+// compactions and for reads by time. Snapshots contain the samples, but the state hash does not,
+// and no command reads them. So members of different versions may select different revisions.
 type revisionSamples struct {
 	list []revisionSample
 }
@@ -47,17 +49,36 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 		s.list[n-1] = revisionSample{time: now, revision: rev, written: written}
 		return
 	}
-	// If the list is full, drop every second sample in its older half.
-	if len(s.list) == maxSamples {
-		kept := s.list[:0]
-		for i, x := range s.list {
-			if i >= maxSamples/2 || i%2 == 0 {
-				kept = append(kept, x)
-			}
-		}
-		s.list = kept
-	}
 	s.list = append(s.list, revisionSample{time: now, revision: rev, written: written})
+	if len(s.list) > maxSamples {
+		s.dropLeastUseful()
+	}
+}
+
+// dropLeastUseful drops the sample that leaves the smallest gap. The first and the last one stay.
+//
+// The list consists of 128 such gaps. If each had a relative size above 1/4, they would together
+// span more than a year or a TiB. This gives the bounds in docs/reference/limits.md.
+func (s *revisionSamples) dropLeastUseful() {
+	drop, smallest := 1, math.Inf(1)
+	for i := 1; i < len(s.list)-1; i++ {
+		if gap := s.relativeGap(s.list[i-1], s.list[i+1]); gap < smallest {
+			drop, smallest = i, gap
+		}
+	}
+	s.list = slices.Delete(s.list, drop, drop+1)
+}
+
+// relativeGap returns the distance between two samples, as a share of their distance from the
+// newest sample. It measures time and bytes, and returns the greater share.
+func (s *revisionSamples) relativeGap(from, to revisionSample) float64 {
+	oldest, newest := s.list[0], s.list[len(s.list)-1]
+	// The compaction uses the oldest samples. The cap on the age keeps them close together.
+	age := min(newest.time-to.time, (newest.time-oldest.time)/4)
+	// Without the constants, the last seconds and megabytes would take most of the samples.
+	inTime := float64(to.time-from.time) / float64(age+4*sampleTime)
+	inBytes := float64(to.written-from.written) / float64(newest.written-to.written+4*sampleBytes)
+	return max(inTime, inBytes)
 }
 
 // at estimates the store's revision at time t from the (time, revision) pairs in s. It uses the newest pair at or before t, and returns
