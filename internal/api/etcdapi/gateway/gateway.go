@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
-	"time"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
@@ -203,10 +202,6 @@ func (g *Gateway) stream(ctx context.Context, m protoreflect.MethodDescriptor, r
 	return nil
 }
 
-// bidirectional contains the paths of the streams on which a client may send any number of
-// requests. The body of such a stream has no size limit, but each message in it has one.
-var bidirectional = map[string]bool{"/v3/watch": true, "/v3/lease/keepalive": true}
-
 // IsStream reports whether r carries a stream of request messages instead of a single one. This applies to WebSockets and to
 // bidirectional gRPC methods.
 func IsStream(r *http.Request) bool { return bidirectional[r.URL.Path] || IsWebsocket(r) }
@@ -218,22 +213,22 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if bidirectional[r.URL.Path] {
-		// The stream may stay open, so it has no read deadline. SetReadDeadline fails only if the
-		// connection does not support deadlines, which is harmless.
-		c := http.NewResponseController(w)
-		_ = c.SetReadDeadline(time.Time{})
-		_ = c.EnableFullDuplex()
-		defer g.limits.LimitStreamBody(r, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })()
-	} else {
-		defer g.limits.LimitBody(w, r, g.limit)()
-		if err := g.admit(r); err != nil {
-			w.Header().Set("Connection", "close") // the body is not read
-			_, out := runtime.MarshalerForRequest(g.mux, r)
-			runtime.HTTPError(r.Context(), g.mux, out, w, r, wire.ToStatus(err))
-			return
-		}
+		g.serveBidirectional(w, r)
+		return
+	}
+	defer g.limits.LimitBody(w, r, g.limit)()
+	if err := g.admit(r); err != nil {
+		g.refuse(w, r, wire.ToStatus(err))
+		return
 	}
 	g.mux.ServeHTTP(w, r)
+}
+
+// refuse responds with a gRPC status to a request whose body was not read to its end.
+func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request, err error) {
+	w.Header().Set("Connection", "close")
+	_, out := runtime.MarshalerForRequest(g.mux, r)
+	runtime.HTTPError(r.Context(), g.mux, out, w, r, err)
 }
 
 // StopReading makes the websockets discard further requests.
