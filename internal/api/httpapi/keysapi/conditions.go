@@ -156,24 +156,26 @@ func (c *conditions) write(w http.ResponseWriter, r *httpapi.Request, op kv.Op) 
 		}
 		return res, err
 	}
-	return c.update(w, r, read, &op, func(*kv.KeyValue, kv.Time) error { return nil })
+	return c.update(w, r, read, op, func(*kv.Op, *kv.KeyValue, kv.Time) error { return nil })
 }
 
-// update does a read-modify-write of one key, if the request's preconditions hold. The callback fills in op from the key's current
-// state. After a conflict with another client, update starts again.
+// update does a read-modify-write of one key, if the request's preconditions hold. prepare
+// completes a copy of the requested operation from the key's current state. After a conflict with
+// another client, update starts again with a new copy.
 func (c *conditions) update(
-	w http.ResponseWriter, r *httpapi.Request, read kv.Range, op *kv.Op, prepare func(*kv.KeyValue, kv.Time) error,
+	w http.ResponseWriter, r *httpapi.Request, read kv.Range, requested kv.Op, prepare func(*kv.Op, *kv.KeyValue, kv.Time) error,
 ) (kv.TxnResult, error) {
 	now, err := r.Store.Range(r.Context(), read)
 	for err == nil {
+		op := requested
 		k := firstKey(&now)
 		if !c.allow(k) {
 			return storedResult(r, op, conditionFailed(w, op.Key, k))
 		}
-		if err := prepare(k, now.Time); err != nil {
+		if err := prepare(&op, k, now.Time); err != nil {
 			return storedResult(r, op, err)
 		}
-		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
+		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
 			// Turn a failed comparison into an error, by writing with a lease that does not exist. Otherwise the store would save the
 			// failed result under the request ID, and return it for every retry. Errors are not saved.
@@ -201,11 +203,11 @@ func missingLease() kv.LeaseID { return kv.LeaseID(rand.Int64() | 1) }
 
 // storedResult is called before a write is rejected. If the request is a retry of a write that has already succeeded, it returns the
 // saved result of that write. Otherwise it returns the given error.
-func storedResult(r *httpapi.Request, op *kv.Op, refusal error) (kv.TxnResult, error) {
+func storedResult(r *httpapi.Request, op kv.Op, refusal error) (kv.TxnResult, error) {
 	if r.Seed() == nil || kv.CodeOf(refusal) != kv.FailedPrecondition {
 		return kv.TxnResult{}, refusal
 	}
-	res, err := r.Store.Txn(r.Context(), httpapi.Never(*op))
+	res, err := r.Store.Txn(r.Context(), httpapi.Never(op))
 	if err == nil && !res.Succeeded {
 		err = refusal
 	}

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -44,11 +45,17 @@ func start(t *testing.T) *member {
 // serve starts a server for a member. The caller must call stop.
 func serve(t *testing.T, node *concord.Node) (m *member, stop func()) {
 	t.Helper()
+	return serveStore(t, node, node)
+}
+
+// serveStore is like serve, for a store that wraps the member.
+func serveStore(t *testing.T, store kv.Store, node *concord.Node) (m *member, stop func()) {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := server.New(node, node, server.Config{Listeners: []net.Listener{l}, Drain: time.Minute})
+	s, err := server.New(store, node, server.Config{Listeners: []net.Listener{l}, Drain: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package keysapi_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -71,5 +73,56 @@ func TestConcurrentPatches(t *testing.T) {
 	}
 	if k, err := m.node.Get(t.Context(), "a", kv.Strong); err != nil || strings.Count(string(k.Value), ":") != clients {
 		t.Errorf("got %s (%v), want %d fields", k.Value, err, clients)
+	}
+}
+
+// racingStore lets another client act just before the first transaction.
+type racingStore struct {
+	kv.Store
+	otherClient func() error // acts only once
+}
+
+func (s racingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if err := s.otherClient(); err != nil {
+		return kv.TxnResult{}, err
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+// If the key vanishes between the read and the write of a PATCH, the new key is permanent.
+func TestPatchInheritsNothingFromADeletedKey(t *testing.T) {
+	ctx, node := t.Context(), start(t).node
+	const lease = 7
+	if _, err := node.Grant(ctx, kv.Grant{ID: lease, TTL: time.Hour}); err != nil {
+		t.Fatal(err)
+	}
+	remove := func() error {
+		_, err := node.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: []byte("k")}}})
+		return err
+	}
+	revoke := func() error {
+		_, err := node.Revoke(ctx, lease)
+		return err
+	}
+	for _, c := range []struct {
+		name, header string
+		old          kv.Op
+		otherClient  func() error
+	}{
+		{"TTL", "", kv.Op{TTL: time.Hour}, remove},
+		{"lease", "", kv.Op{Lease: lease}, remove},
+		{"request ID", "Idempotency-Key: a-request-with-an-id", kv.Op{Lease: lease}, remove},
+		{"revoked lease", "", kv.Op{Lease: lease}, revoke},
+	} {
+		c.old.Kind, c.old.Key, c.old.Value = kv.OpPut, []byte("k"), []byte(`{"old":1}`)
+		if _, err := node.Txn(ctx, kv.Txn{Success: []kv.Op{c.old}}); err != nil {
+			t.Fatal(err)
+		}
+		m, stop := serveStore(t, racingStore{node, sync.OnceValue(c.otherClient)}, node)
+		m.run([]call{{"PATCH /v1/keys/k", c.header, `{"new":1}`, 201, "revision", ""}})
+		stop()
+		if k, err := node.Get(ctx, "k", kv.Strong); err != nil || string(k.Value) != `{"new":1}` || k.Lease != 0 || k.Expires != 0 {
+			t.Errorf("%s: got %+v (%v), want a permanent key with only the new field", c.name, k, err)
+		}
 	}
 }
