@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -97,6 +98,28 @@ func testCallerIsCheckedFirst(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestPermissionIsCheckedBeforeTheFilter(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		f := newRightsCluster(t)
+		token := f.loginToken("insider")
+		for key, want := range map[string]string{"in/key": "", "out/key": denied} {
+			query := "prefix=" + key + "&where=" + url.QueryEscape(invalidFilter)
+			fields := fmt.Sprintf(`{"key":%q,"where":%q}`, base64.StdEncoding.EncodeToString([]byte(key)), invalidFilter)
+			for _, r := range []httpRequest{
+				{http.MethodGet, "/v1/keys?" + query, "", token},
+				{http.MethodGet, "/v1/watch?" + query, "", token},
+				{http.MethodGet, "/v1/watch?prefix=in/a&" + query, "", token},
+				{http.MethodPost, "/v3/kv/range", fields, token},
+				{http.MethodPost, "/v3/watch", `{"create_request":` + fields + `}`, token},
+			} {
+				if got, code := f.request(f.members[0], r); got != want {
+					t.Errorf("%s %s: status %d, rejected with %q, want %q", r.path, r.body, code, got, want)
+				}
+			}
+		}
+	})
 }
 
 // The gateway decodes a small request before it checks the caller, because etcd reports an invalid request

@@ -11,14 +11,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// find serves a range request with a filter. It authenticates the caller before it compiles the
-// filter, and the store checks the permissions before the filter reads a key.
+// find serves a range request with a filter.
 func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.ReadRequest) (*pb.RangeResponse, error) {
 	ctx, err := s.authorize(ctx, anyUser)
 	if err != nil {
 		return nil, err
 	}
-	where, err := s.filters.Compile(x.Where)
+	q := toRange(r, true)
+	if x.Level != nil {
+		q.Level = kv.ReadLevel(min(*x.Level, 255))
+	}
+	where, err := s.filters.CompileFor(ctx, s.store, x.Where, q)
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -28,10 +31,6 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 	}
 	defer releasePage()
 	memory := s.resultMemory(ctx)
-	q := toRange(r, true)
-	if x.Level != nil {
-		q.Level = kv.ReadLevel(min(*x.Level, 255))
-	}
 	q.Reserve = memory.Grow
 	res, err := filter.Find(ctx, s.store, q, where)
 	if err != nil {

@@ -26,11 +26,8 @@ func (a *API) withFilter(w *watch, r *kv.WatchRequest, x *extension.WatchCreateR
 	}
 	f := &filteredWatch{to: w, selection: filter.Selection{Changed: x.Changed}, omitPrev: x.OmitPrev || !r.PrevKV, notified: time.Now()}
 	if x.Where != "" {
-		// Authenticate the caller first, because compiling a filter is expensive.
-		if _, err = a.gate.Authorize(w.stream.ctx, CredentialsOf(w.stream.ctx), kv.AnyUser); err != nil {
-			return nil, err
-		}
-		if f.selection.Where, err = a.filters.Compile(x.Where); err != nil {
+		watched := kv.Range{Key: r.Key, End: r.End}
+		if f.selection.Where, err = a.filters.CompileFor(w.stream.ctx, a.store, x.Where, watched); err != nil {
 			return nil, err
 		}
 		if err = w.addMemory(f.selection.Where.Bytes()); err != nil {

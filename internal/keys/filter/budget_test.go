@@ -9,12 +9,27 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
 
-// TestPatternBudget checks that Compile rejects an expensive pattern before it does the expensive work.
-func TestPatternBudget(t *testing.T) {
+// nested returns the name "a" with the given texts around it, repeated for each level.
+func nested(before, after string, levels int) string {
+	return strings.Repeat(before, levels) + "a" + strings.Repeat(after, levels)
+}
+
+// compileMeasured is like Compile, and also returns the number of allocated bytes.
+func compileMeasured(expression string) (_ *Filter, allocated uint64, _ error) {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f, err := Compile(expression)
+	runtime.ReadMemStats(&after)
+	return f, after.TotalAlloc - before.TotalAlloc, err
+}
+
+// Compile rejects an expensive expression before it does the expensive work.
+func TestCompilationBudget(t *testing.T) {
 	matches := func(pattern string) string { return "raw matches `" + pattern + "`" }
 	for _, c := range []struct{ name, expression, want string }{
 		{"repeated text", matches("(?:" + strings.Repeat("a", 3300) + "){1000}"), "the limit is 500"},
@@ -30,15 +45,19 @@ func TestPatternBudget(t *testing.T) {
 		{"large ranges with case", matches(strings.Repeat("[B-\U0001e942]", 300)), ""},
 		{"longest repetition", matches("a{498}"), ""},
 		{"optional groups", matches("(?:(a)|b*){1,60}"), ""},
+		{"nested defaults", nested("(", "?:a)", 18), "too complex"},
+		{"nested chains", nested("a<(", ")<a", 18), "too complex"},
+		{"nested defaults in a function", "any(l, " + nested("(", "?:a)", 18) + ")", "too complex"},
+		{"most nodes", "!!" + nested("(", "?:a)", 12) + "||a" + strings.Repeat("<a", 1024), ""},
+		{"one node too many", "!!!" + nested("(", "?:a)", 12) + "||a" + strings.Repeat("<a", 1024), "too complex"},
+		{"longest chain", nested("", "<a", MaxLength/2-1), ""},
+		{"longest chain of fields", "any(l," + nested("", "<.a", MaxLength/3-3) + ")", ""},
 	} {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		_, err := Compile(c.expression)
-		runtime.ReadMemStats(&after)
+		_, used, err := compileMeasured(c.expression)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got the error %v, want %q", c.name, err, c.want)
 		}
-		if used := after.TotalAlloc - before.TotalAlloc; used > 8<<20 {
+		if used > 8<<20 {
 			t.Errorf("%s: the compilation has allocated %d bytes", c.name, used)
 		}
 	}
@@ -49,7 +68,7 @@ func TestSetCompilesConcurrently(t *testing.T) {
 	filters := make([]*Filter, 8)
 	var running sync.WaitGroup
 	for i := range filters {
-		running.Go(func() { filters[i], _ = s.Compile(`raw matches "(?i)[一-龥]"`) })
+		running.Go(func() { filters[i], _ = s.compile(`raw matches "(?i)[一-龥]"`) })
 	}
 	running.Wait()
 	for _, f := range filters {
@@ -105,8 +124,8 @@ func TestEvaluationStops(t *testing.T) {
 // A watch that ends must not store a result for other watches with the same filter.
 func TestCanceledWatchSharesNoResult(t *testing.T) {
 	var s Set
-	first, _ := s.Compile("version == 1")
-	second, _ := s.Compile("version == 1")
+	first, _ := s.compile("version == 1")
+	second, _ := s.compile("version == 1")
 	events := []kv.Event{{Type: kv.PutEvent, KV: kv.KeyValue{Key: []byte("a"), ModRevision: 2, Version: 1}}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -125,5 +144,20 @@ func TestNegateSmallestInteger(t *testing.T) {
 	}
 	if match, err := f.Match(&kv.KeyValue{Value: []byte(`{"n":-9223372036854775808,"m":9223372036854775808}`)}); !match {
 		t.Errorf("got no match and the error %v", err)
+	}
+}
+
+// A follower may not have applied a permission that the cluster has already granted.
+func TestCompileForOnALaggingMember(t *testing.T) {
+	lagging := pager.ReaderFunc(func(_ context.Context, r kv.Range) (kv.RangeResult, error) {
+		if r.Level == kv.Eventual {
+			return kv.RangeResult{}, kv.ErrPermissionDenied
+		}
+		return kv.RangeResult{}, nil
+	})
+	for level, want := range map[kv.ReadLevel]error{kv.Strong: nil, kv.Eventual: kv.ErrPermissionDenied} {
+		if _, err := new(Set).CompileFor(t.Context(), lagging, "a", kv.Range{Key: []byte("k"), Level: level}); !errors.Is(err, want) {
+			t.Errorf("level %v: got %v, want %v", level, err, want)
+		}
 	}
 }

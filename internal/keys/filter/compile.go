@@ -33,13 +33,18 @@ const (
 
 var kindNames = map[kind]string{numberKind: "a number", textKind: "a text", listKind: "a list", nilKind: "nil"}
 
-// Approximate memory use of a filter in bytes: a fixed part, a part per character of the
-// expression, and a part per instruction of its compiled regular expressions.
-const filterBytes, bytesPerCharacter, bytesPerInstruction = 512, 48, 96
+// Approximate memory use of a filter in bytes.
+const (
+	filterBytes         = 512
+	bytesPerCharacter   = 48 // of the expression; this includes one node
+	bytesPerNode        = 72 // for each further node
+	bytesPerInstruction = 96 // of a compiled regular expression
+)
 
 type compiler struct {
-	filter *Filter
-	depth  int // number of enclosing functions with a condition, such as any
+	filter  *Filter
+	depth   int // number of enclosing functions with a condition, such as any
+	visited int // number of nodes so far
 	// These are totals for all regular expressions compiled so far: their number of instructions, and the cost of parsing their
 	// character classes.
 	instructions, classCost int
@@ -64,6 +69,7 @@ func Compile(expression string) (*Filter, error) {
 		return nil, positionError(expression, err)
 	}
 	c.filter.condition = condition
+	c.filter.bytes += bytesPerNode * int64(max(0, c.visited-len(expression)))
 	return c.filter, nil
 }
 
@@ -80,6 +86,11 @@ func constant(v any, k kind) term {
 }
 
 func (c *compiler) node(n ast.Node) (term, error) {
+	c.visited++
+	if c.visited > maxNodes {
+		return term{}, invalid("it is too complex, with more than %d operands and operators; "+
+			"use fewer levels of ?: and of chains such as a < b < c, which repeat an operand", maxNodes)
+	}
 	switch n := n.(type) {
 	case *ast.NilNode:
 		return constant(nil, nilKind), nil

@@ -35,6 +35,9 @@ import (
 const (
 	// MaxLength is the maximum length of an expression in bytes.
 	MaxLength = 4096
+	// maxNodes limits the operands and operators that the compiler visits. The length does not: the
+	// parser repeats b in "a < b < c" and in "b ?: c", so each level of nesting can double them.
+	maxNodes = 4 * MaxLength
 	// maxJSON is the maximum length in bytes of a value that is decoded as JSON. A decoded value can
 	// need 50 times as much memory as its text.
 	maxJSON = 1 << 20

@@ -172,8 +172,12 @@ func FuzzFilter(f *testing.F) {
 	f.Add(`role == "web" && weight > 0`, `{"role":"web","weight":1}`)
 	f.Add(`any(tags, # matches "a+") || tags[-1] in ["b"] ? raw != "x" : value.a?.b == 1.5`, `{"tags":["a"]}`)
 	f.Add(`count(value, .n % 2 == 0) >= len(value) - 1`, `[{"n":1}]`)
+	f.Add(nested("(", "?:a)", 20), `{"a":true}`)
 	f.Fuzz(func(t *testing.T, expression, value string) {
-		filter, err := Compile(expression)
+		filter, allocated, err := compileMeasured(expression)
+		if allocated > 64<<20 {
+			t.Fatalf("compile %q: allocated %d bytes", expression, allocated)
+		}
 		if err != nil {
 			if kv.CodeOf(err) != kv.InvalidArgument {
 				t.Errorf("compile %q: code %v of %v, want InvalidArgument", expression, kv.CodeOf(err), err)

@@ -18,7 +18,10 @@ func TestBytes(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
-	for part, count := range map[string]int{`||a`: 100, `||a+1==b.c`: 100, `||raw matches "\\d{400}"`: 4, `||raw matches "^\\pL\\pN$"`: 50} {
+	for part, count := range map[string]int{
+		`||a`: 100, `||a+1==b.c`: 100, `||raw matches "\\d{400}"`: 4, `||raw matches "^\\pL\\pN$"`: 50,
+		"||" + nested("(", "?:a)", 10): 1, "||" + nested("a<(", ")<a", 10): 1,
+	} {
 		filters := make([]*Filter, 10)
 		before := heap()
 		for i := range filters {
@@ -37,7 +40,7 @@ func TestBytes(t *testing.T) {
 // TestLargeValuesWait checks that the filters of a set do not decode many large values at the same time.
 func TestLargeValuesWait(t *testing.T) {
 	var s Set
-	f, err := s.Compile("a == 1")
+	f, err := s.compile("a == 1")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,9 +23,32 @@ type Set struct {
 	decoding *semaphore.Weighted
 }
 
-// Compile is like the function [Compile]. However, if s has already compiled this expression and
-// that filter is still in use, Compile returns the same filter.
-func (s *Set) Compile(expression string) (*Filter, error) {
+// CompileFor compiles the filter for a request that reads or watches the given ranges. Compiling is
+// costly, so it first checks that the store lets the caller of ctx read them. Of a range, it uses
+// only Key, End and Level.
+func (s *Set) CompileFor(ctx context.Context, store pager.Reader, expression string, ranges ...kv.Range) (*Filter, error) {
+	for _, r := range ranges {
+		if err := checkReadable(ctx, store, r); err != nil {
+			return nil, err
+		}
+	}
+	return s.compile(expression)
+}
+
+// checkReadable reads the first key of r from the local data. It repeats a refused read at the
+// level of r, because the member may not have applied a new permission yet.
+func checkReadable(ctx context.Context, store pager.Reader, r kv.Range) error {
+	probe := kv.Range{Key: r.Key, End: r.End, Level: kv.Eventual, Limit: 1, KeysOnly: true, NoCount: true}
+	_, err := store.Range(ctx, probe)
+	if err != nil && r.Level != kv.Eventual {
+		probe.Level = r.Level
+		_, err = store.Range(ctx, probe)
+	}
+	return err
+}
+
+// compile is like [Compile], but returns the same filter for an expression while it is in use.
+func (s *Set) compile(expression string) (*Filter, error) {
 	s.mu.Lock()
 	f := s.share(expression)
 	s.mu.Unlock()

@@ -194,11 +194,11 @@ func TestFindWithLargeValues(t *testing.T) {
 
 func TestSetEvaluatesEachVersionOnce(t *testing.T) {
 	var set Set
-	first, err := set.Compile("up")
+	first, err := set.compile("up")
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := set.Compile("up")
+	second, err := set.compile("up")
 	if err != nil || first != second {
 		t.Fatalf("the second filter is %p (%v), want %p", second, err, first)
 	}
@@ -225,11 +225,11 @@ func TestSetEvaluatesEachVersionOnce(t *testing.T) {
 func TestSetRemovesUnusedFilters(t *testing.T) {
 	var set Set
 	for i := range 10 {
-		if _, err := set.Compile(fmt.Sprintf("a == %d", i)); err != nil {
+		if _, err := set.compile(fmt.Sprintf("a == %d", i)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	used, err := set.Compile("b")
+	used, err := set.compile("b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -254,8 +254,8 @@ func BenchmarkMatch(b *testing.B) {
 // BenchmarkSharedWatches measures the selection of one event for 1,000 watches.
 func BenchmarkSharedWatches(b *testing.B) {
 	var set Set
-	first, _ := set.Compile(`role == "web" && weight > 0`)
-	second, _ := set.Compile(`role == "web" && weight > 0`)
+	first, _ := set.compile(`role == "web" && weight > 0`)
+	second, _ := set.compile(`role == "web" && weight > 0`)
 	if first != second {
 		b.Fatal("the watches do not share the filter")
 	}

@@ -68,7 +68,7 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 		return err
 	}
 	if p.Has("where") {
-		if ws.selection.Where, err = a.filters.Compile(p.Text("where")); err != nil {
+		if ws.selection.Where, err = a.watchFilter(r, ranges); err != nil {
 			return err
 		}
 	}
@@ -93,6 +93,14 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 		return err
 	}
 	return nil
+}
+
+func (a *api) watchFilter(r *httpapi.Request, ranges []keyRange) (*filter.Filter, error) {
+	reads := make([]kv.Range, len(ranges))
+	for i, x := range ranges {
+		reads[i] = kv.Range{Key: x.key, End: x.end}
+	}
+	return a.filters.CompileFor(r.Context(), r.Store, r.Params.Text("where"), reads...)
 }
 
 func (ws *watch) eventID(rev kv.Revision) string {
