@@ -204,6 +204,8 @@ type ClientLimits struct {
 	// twice its size, and waits until this much memory is available. If a request needs more than
 	// InFlightBytes, it waits until no other large request is in progress. Requests of 64 to 256 KiB
 	// have a separate limit of the same size, above which the server rejects them.
+	//
+	// Compressed gRPC requests above 16 KiB have a third limit of this size, and wait for it.
 	InFlightBytes int64
 	// ArrivingBytes limits the memory of partly received messages, for all clients together; default InFlightBytes. Above the limit,
 	// the server closes connections. Those with large, slow messages go first, ranked by buffered bytes times age.

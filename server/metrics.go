@@ -61,5 +61,6 @@ func (s *Server) serverStats() kv.ServerStats {
 // reservedBytes returns how much memory is currently reserved for requests and responses in progress.
 func (s *Server) reservedBytes() int64 {
 	l := s.limits
-	return l.Results.Used() + l.Requests.Used() + l.Usage().IncompleteBytes + limits.RequestCopies*s.gate.InFlightBytes()
+	pools := l.Results.Used() + l.Requests.Used() + l.Decompressed.Used()
+	return pools + l.Usage().IncompleteBytes + limits.RequestCopies*s.gate.InFlightBytes()
 }

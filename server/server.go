@@ -271,6 +271,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	g := grpc.NewServer(
 		grpc.Creds(conn.Credentials{}),
 		grpc.ForceServerCodecV2(codec),
+		grpcwire.KeepCompressed(),
 		grpc.StaticStreamWindowSize(grpcwire.StreamWindow),
 		grpc.StaticConnWindowSize(grpcwire.ConnWindow),
 		grpc.WaitForHandlers(true),
@@ -285,7 +286,9 @@ func (s *Server) newGRPC() *grpc.Server {
 		}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: s.cfg.KeepAlive.Interval, Timeout: s.cfg.KeepAlive.Timeout}),
 	)
-	all := grpcwire.Callers{AuthEnabled: s.authEnabled, Check: s.checkCaller}.Registrar(g)
+	callers := grpcwire.Callers{AuthEnabled: s.authEnabled, Check: s.checkCaller}
+	decompression := grpcwire.Decompression{Codec: codec, MaxBytes: s.receiveBytes(), Callers: callers, Limits: s.limits}
+	all := callers.Registrar(decompression.Registrar(g))
 	if s.cfg.Streams >= kvstream.MinStreams {
 		all = kvstream.Add(s.gate.Stopping(), all, codec, s.limits)
 	}

@@ -20,6 +20,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/gzip"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
@@ -41,8 +43,14 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	encoding.RegisterCompressor(otherCompressor{encoding.GetCompressor(gzip.Name)})
 	goleak.VerifyTestMain(m)
 }
+
+// otherCompressor stands for a compressor that an embedding program registers for its own services.
+type otherCompressor struct{ encoding.Compressor }
+
+func (otherCompressor) Name() string { return "other" }
 
 // testCluster is a cluster with one member.
 type testCluster struct {

@@ -1,6 +1,6 @@
 // Package grpcwire contains all code that depends on how grpc-go uses a connection: a parser of
-// HTTP/2 frames that measures and limits gRPC's buffers, the codec, and batches of responses. See
-// the design decisions 13 and 14 in docs/contributing/adr.
+// HTTP/2 frames that measures and limits gRPC's buffers, the codec, decompression, and batches of
+// responses. See the design decisions 13 and 14 in docs/contributing/adr.
 package grpcwire
 
 import (

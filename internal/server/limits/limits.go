@@ -62,6 +62,9 @@ type Limits struct {
 	LimitQueues func(grpc.ServerStream) grpc.ServerStream
 	// Requests is the memory for large requests.
 	Requests *Pool
+	// Decompressed is the memory for compressed gRPC requests after their decompression. Such a
+	// request may already hold a part of Requests, so a wait for that pool could deadlock.
+	Decompressed *Pool
 	// Results is the memory pool for the results of reads and for watch events.
 	Results *Pool
 
@@ -89,12 +92,13 @@ type Limits struct {
 // New returns a Limits that enforces the limits in o for the clients of one server. The caller must call [Limits.Run].
 func New(o Options) *Limits {
 	l := &Limits{
-		User:        func(context.Context, gate.Credentials) kv.Caller { return kv.Caller{} },
-		Report:      func(observe.Limit) {},
-		LimitQueues: func(s grpc.ServerStream) grpc.ServerStream { return s },
-		Requests:    NewPool(o.Clients.InFlightBytes),
-		Results:     NewPool(0),
-		opts:        o, cfg: o.Clients, log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
+		User:         func(context.Context, gate.Credentials) kv.Caller { return kv.Caller{} },
+		Report:       func(observe.Limit) {},
+		LimitQueues:  func(s grpc.ServerStream) grpc.ServerStream { return s },
+		Requests:     NewPool(o.Clients.InFlightBytes),
+		Decompressed: NewPool(o.Clients.InFlightBytes),
+		Results:      NewPool(0),
+		opts:         o, cfg: o.Clients, log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
 		callers: newCallerRegistry(), slowReaders: newSlowReaders(o.Clients.SlowReader), logins: newLoginLimiter(),
 		open: newConnTable(), elements: NewPool(elementMemory), requestRate: newRateLimiter(o.Clients.Rate, o.Clients.Burst),
 	}

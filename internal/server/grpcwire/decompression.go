@@ -1,0 +1,195 @@
+package grpcwire
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/grpcwrap"
+	"github.com/concord-kv/concord/internal/server/limits"
+)
+
+// Decompression decompresses requests within their calls. gRPC would do it without knowing the
+// caller or the free memory. A message above [limits.SmallMessage], before or after decompression,
+// needs valid credentials and waits for memory.
+type Decompression struct {
+	// Codec is the codec of the server; see [NewCodec].
+	Codec encoding.CodecV2
+	// MaxBytes is the maximum size of a decompressed message.
+	MaxBytes int64
+	Callers  Callers
+	Limits   *limits.Limits
+}
+
+// Registrar wraps s, which is a server with the option [KeepCompressed].
+func (d *Decompression) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
+	return grpcwrap.Wrap(s, d.wrapUnary, d.wrapStream)
+}
+
+func (d *Decompression) wrapUnary(_ string, m *grpc.MethodDesc) {
+	handle := m.Handler
+	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
+		if requestEncoding(ctx) == encoding.Identity {
+			return handle(srv, ctx, decode, by)
+		}
+		call, err := d.begin(ctx, decode)
+		if err != nil {
+			return nil, err
+		}
+		defer call.end()
+		return handle(srv, ctx, call.receive, by)
+	}
+}
+
+func (d *Decompression) wrapStream(_ string, m *grpc.StreamDesc) {
+	handle := m.Handler
+	m.Handler = func(srv any, stream grpc.ServerStream) error {
+		if requestEncoding(stream.Context()) == encoding.Identity {
+			return handle(srv, stream)
+		}
+		call, err := d.begin(stream.Context(), stream.RecvMsg)
+		if err != nil {
+			return err
+		}
+		defer call.end()
+		return handle(srv, gzipStream{ServerStream: stream, call: call})
+	}
+}
+
+// requestEncoding returns the header grpc-encoding of a call, which its metadata omits. With a
+// version of gRPC that lacks the method, gzip messages stay compressed, and the codec rejects them.
+func requestEncoding(ctx context.Context) string {
+	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ RecvCompress() string })
+	if !ok || stream.RecvCompress() == "" {
+		return encoding.Identity
+	}
+	return stream.RecvCompress()
+}
+
+// begin starts a call whose requests may be compressed. next receives a message from gRPC.
+func (d *Decompression) begin(ctx context.Context, next func(any) error) (*gzipCall, error) {
+	// gRPC would accept each compressor that any package of the process has registered.
+	if name := requestEncoding(ctx); name != gzipName {
+		return nil, status.Errorf(codes.Unimplemented, "the compression %q is not supported; use gzip or none", name)
+	}
+	// The limits count responses as the codec encodes them, and would miss a compressed copy.
+	if err := grpc.SetSendCompressor(ctx, encoding.Identity); err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	return &gzipCall{Decompression: d, ctx: ctx, next: next}, nil
+}
+
+// gzipCall receives the requests of one call. It holds the memory of a request until the handler
+// responds, asks for the next request, or returns.
+type gzipCall struct {
+	// Set by begin, then read only.
+	*Decompression
+	ctx  context.Context
+	next func(any) error
+
+	mu      sync.Mutex
+	release func() // nil if the call holds no memory
+	ended   bool   // the handler has returned, but a goroutine of it may still receive
+}
+
+// receive decodes the next request into v. Its errors have the codes that gRPC uses.
+func (c *gzipCall) receive(v any) error {
+	c.releaseMemory()
+	var message rawMessage
+	defer message.free()
+	if err := c.next(&message); err != nil {
+		return err
+	}
+	compressed := message.buffer.ReadOnlyData()
+	if !isGzip(compressed) { // a client decides for each message whether it compresses it
+		return c.decode(message.buffer, v)
+	}
+	size := declaredSize(compressed)
+	if size > c.MaxBytes {
+		return status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", c.MaxBytes)
+	}
+	if size > limits.SmallMessage || len(compressed) > limits.SmallMessage {
+		release, err := c.admit(int64(len(compressed)), size)
+		if err != nil {
+			return err
+		}
+		defer c.hold(release) // not before, or the response to an earlier request could release it
+	}
+	data, err := gunzip(compressed)
+	if err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", err)
+	}
+	return c.decode(mem.SliceBuffer(data), v)
+}
+
+func (c *gzipCall) admit(compressed, decompressed int64) (release func(), err error) {
+	if c.Callers.AuthEnabled() {
+		if err := c.Callers.Check(c.ctx); err != nil {
+			return nil, err
+		}
+	}
+	return c.Limits.ReserveDecompressed(c.ctx, compressed, decompressed)
+}
+
+func (c *gzipCall) decode(data mem.Buffer, v any) error {
+	if err := c.Codec.Unmarshal(mem.BufferSlice{data}, v); err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return nil
+}
+
+func (c *gzipCall) hold(release func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended {
+		release()
+		return
+	}
+	c.release = release
+}
+
+func (c *gzipCall) releaseMemory() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.release != nil {
+		c.release()
+		c.release = nil
+	}
+}
+
+func (c *gzipCall) end() {
+	c.mu.Lock()
+	c.ended = true
+	c.mu.Unlock()
+	c.releaseMemory()
+}
+
+type gzipStream struct {
+	grpc.ServerStream
+	call *gzipCall
+}
+
+func (s gzipStream) RecvMsg(m any) error { return s.call.receive(m) }
+
+func (s gzipStream) SendMsg(m any) error {
+	s.call.releaseMemory()
+	return s.ServerStream.SendMsg(m)
+}
+
+// rawMessage is an [encodedKeeper] with a single buffer.
+type rawMessage struct{ buffer mem.Buffer }
+
+func (m *rawMessage) KeepEncoded(data mem.BufferSlice) {
+	m.buffer = data.MaterializeToBuffer(mem.NopBufferPool{})
+}
+
+func (m *rawMessage) free() {
+	if m.buffer != nil {
+		m.buffer.Free()
+	}
+}

@@ -1,0 +1,26 @@
+package limits
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi"
+)
+
+// decoderMemory is the size of the window and the tables of a gzip decoder, in bytes.
+const decoderMemory = 48 << 10
+
+// ReserveDecompressed waits until there is memory to decompress and decode a request of the gRPC
+// call with the context ctx. The sizes are in bytes. release may be called several times.
+func (l *Limits) ReserveDecompressed(ctx context.Context, compressed, decompressed int64) (release func(), err error) {
+	account := l.open.get(etcdapi.OriginOf(ctx).Conn)
+	if account != nil {
+		waiting := min(compressed, LargeMessage) // a larger message has a reservation in Requests
+		account.AddQueued(waiting)
+		defer account.AddQueued(-waiting)
+	}
+	r, err := l.Decompressed.Reserve(ctx, account, decoderMemory+compressed+RequestCopies*decompressed)
+	if err != nil {
+		return nil, etcdapi.StatusOf(err)
+	}
+	return func() { l.Decompressed.Release(r) }, nil
+}
