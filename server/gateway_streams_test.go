@@ -77,6 +77,15 @@ func TestRefusedStreamClosesItsConnection(t *testing.T) {
 	}
 }
 
+// The call ends while grpc-gateway waits for the rest of a message.
+func TestStreamEndsDuringARead(t *testing.T) {
+	t.Parallel()
+	_, responses := sendRaw(t, keepAliveHead+"Grpc-Timeout: 100m\r\nContent-Length: 100000\r\n\r\n{")
+	if all := must(io.ReadAll(responses))(t); !strings.Contains(string(all), "Connection: close") {
+		t.Errorf("got %q, want a response that closes the connection", all)
+	}
+}
+
 func TestGatewayRespondsBeforeTheBodyEnds(t *testing.T) {
 	t.Parallel()
 	c, responses := sendRaw(t, keepAliveHead+chunkedHeader+oneChunk)

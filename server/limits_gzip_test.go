@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/concord-kv/concord/concordtest"
@@ -41,8 +40,7 @@ func dialWithGzip(t *testing.T, s *Server) *grpc.ClientConn {
 func TestLargeCompressedMessageNeedsLogin(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {
 		p := newRightsCluster(t).members[0]
-		padded := new(emptypb.Empty) // every method ignores an unknown field
-		padded.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 500, protowire.BytesType), make([]byte, 16<<10)))
+		padded := paddedRequest("", 16<<10)
 		for _, method := range p.methods() {
 			ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 			if err := p.conn.Invoke(ctx, method, padded, new(emptypb.Empty), withGzip); rejectionIn(status.Convert(err).Message()) != nobody {

@@ -3,6 +3,7 @@ package grpcwire
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/semaphore"
@@ -119,6 +120,11 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		case *pb.WatchRequest:
 			if size > maxListMessage {
 				return fmt.Errorf("watch request of %d bytes is too large: the maximum is %d bytes", size, maxListMessage)
+			}
+		case proto.Message:
+			// gRPC's own services, health and reflection, keep or echo their requests.
+			if name := proto.MessageName(r); strings.HasPrefix(string(name), "grpc.") {
+				return fmt.Errorf("%s of %d bytes is too large: the maximum is %d bytes", name, size, limits.SmallMessage)
 			}
 		}
 	}

@@ -31,13 +31,13 @@ func (d *Decompression) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar
 	return grpcwrap.Wrap(s, d.wrapUnary, d.wrapStream)
 }
 
-func (d *Decompression) wrapUnary(_ string, m *grpc.MethodDesc) {
+func (d *Decompression) wrapUnary(service string, m *grpc.MethodDesc) {
 	handle := m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		if requestEncoding(ctx) == encoding.Identity {
 			return handle(srv, ctx, decode, by)
 		}
-		call, err := d.begin(ctx, decode)
+		call, err := d.begin(ctx, decode, !limits.WaitsForOthers(service, m.MethodName))
 		if err != nil {
 			return nil, err
 		}
@@ -52,7 +52,7 @@ func (d *Decompression) wrapStream(_ string, m *grpc.StreamDesc) {
 		if requestEncoding(stream.Context()) == encoding.Identity {
 			return handle(srv, stream)
 		}
-		call, err := d.begin(stream.Context(), stream.RecvMsg)
+		call, err := d.begin(stream.Context(), stream.RecvMsg, m.ClientStreams)
 		if err != nil {
 			return err
 		}
@@ -72,7 +72,7 @@ func requestEncoding(ctx context.Context) string {
 }
 
 // begin starts a call whose requests may be compressed. next receives a message from gRPC.
-func (d *Decompression) begin(ctx context.Context, next func(any) error) (*gzipCall, error) {
+func (d *Decompression) begin(ctx context.Context, next func(any) error, mayHold bool) (*gzipCall, error) {
 	// gRPC would accept each compressor that any package of the process has registered.
 	if name := requestEncoding(ctx); name != gzipName {
 		return nil, status.Errorf(codes.Unimplemented, "the compression %q is not supported; use gzip or none", name)
@@ -81,7 +81,7 @@ func (d *Decompression) begin(ctx context.Context, next func(any) error) (*gzipC
 	if err := grpc.SetSendCompressor(ctx, encoding.Identity); err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
-	return &gzipCall{Decompression: d, ctx: ctx, next: next}, nil
+	return &gzipCall{Decompression: d, ctx: ctx, next: next, mayHold: mayHold}, nil
 }
 
 // gzipCall receives the requests of one call. It holds the memory of a request until the handler
@@ -94,7 +94,10 @@ type gzipCall struct {
 
 	mu      sync.Mutex
 	release func() // nil if the call holds no memory
-	ended   bool   // the handler has returned, but a goroutine of it may still receive
+	// mayHold is false if the call can last without limit. Package limits then counts the decoded
+	// request for its connection, so that other calls do not wait for it. It also becomes false
+	// when the handler returns, because a goroutine of the handler may still receive.
+	mayHold bool
 }
 
 // receive decodes the next request into v. Its errors have the codes that gRPC uses.
@@ -146,7 +149,7 @@ func (c *gzipCall) decode(data mem.Buffer, v any) error {
 func (c *gzipCall) hold(release func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ended {
+	if !c.mayHold {
 		release()
 		return
 	}
@@ -164,7 +167,7 @@ func (c *gzipCall) releaseMemory() {
 
 func (c *gzipCall) end() {
 	c.mu.Lock()
-	c.ended = true
+	c.mayHold = false
 	c.mu.Unlock()
 	c.releaseMemory()
 }

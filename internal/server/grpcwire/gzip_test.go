@@ -77,7 +77,7 @@ func TestGzipCallHoldsOneRequest(t *testing.T) {
 		Codec: newBoundedCodec(1), MaxBytes: 1 << 20, Limits: limits.New(limits.Options{}),
 		Callers: Callers{AuthEnabled: func() bool { return false }},
 	}
-	call := &gzipCall{Decompression: d, ctx: t.Context()}
+	call := &gzipCall{Decompression: d, ctx: t.Context(), mayHold: true}
 	receive := func(what string, message []byte, holds bool) {
 		call.next = func(v any) error {
 			return d.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(message[:9]), mem.SliceBuffer(message[9:])}, v)

@@ -48,6 +48,7 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	handle, class, isRange := m.Handler, methodClasses[name], name == "/etcdserverpb.KV/Range"
 	metered, method := service == "etcdserverpb.KV" || service == "etcdserverpb.Lease", m.MethodName
 	writes, isProbe := method == "Put" || method == "Txn", strings.HasSuffix(method, "Status") // clients probe without credentials
+	waits := WaitsForOthers(service, method)
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
@@ -63,6 +64,9 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		}
 		if writes && client.Interface != gate.Gateway {
 			decode = s.countDecoded(decode)
+		}
+		if waits {
+			decode = l.countKept(ctx, decode)
 		}
 		began := l.clock()
 		response, err := handle(srv, ctx, decode, by)
@@ -96,6 +100,9 @@ func (l *Limits) admitDecoded(ctx context.Context, s sender, decode func(any) er
 func (l *Limits) limitStream(service string, m *grpc.StreamDesc) {
 	handle, name := m.Handler, "/"+service+"/"+m.StreamName
 	m.Handler = func(srv any, stream grpc.ServerStream) error {
+		if !m.ClientStreams {
+			stream = singleRequestStream{ServerStream: stream, receive: l.countKept(stream.Context(), stream.RecvMsg)}
+		}
 		return l.openStream(name, func(s grpc.ServerStream) error { return handle(srv, s) }, stream)
 	}
 }

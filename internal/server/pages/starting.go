@@ -29,6 +29,10 @@ import (
 // starting. This limit ensures that the member has enough free file descriptors.
 const startingConns = 256
 
+// startingMessage is the maximum size of a gRPC message after decompression. A starting member
+// reads only health checks, and counts no memory.
+const startingMessage = 1 << 10
+
 // startingDrain is the timeout for each of the two waits in [Starting.Stop]: first for new connections to become ready, and then
 // for the requests in progress to finish.
 const startingDrain = time.Second
@@ -63,7 +67,7 @@ type Starting struct {
 func NewStarting(cfg StartingConfig) *Starting {
 	s := new(Starting)
 	s.SetReason("the member is starting")
-	s.grpc = grpc.NewServer(grpc.UnknownServiceHandler(s.refuseCall))
+	s.grpc = grpc.NewServer(grpc.UnknownServiceHandler(s.refuseCall), grpc.MaxRecvMsgSize(startingMessage))
 	alive := health.NewServer()
 	alive.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	alive.SetServingStatus(healthpb.Health_ServiceDesc.ServiceName, healthpb.HealthCheckResponse_SERVING)

@@ -52,6 +52,7 @@ func (g *Gateway) serveFullDuplex(w http.ResponseWriter, r *http.Request) {
 	defer release()
 
 	g.mux.ServeHTTP(w, r)
+	_ = control.Flush()
 
 	// Close waits for a read in progress, and makes later ones fail. If it were left to net/http,
 	// it would wait for the rest of the body without a deadline.
