@@ -87,12 +87,12 @@ func TestCompressedRequestsWaitForMemory(t *testing.T) {
 			if !bytes.Equal(got.Kvs[0].Value, value) {
 				t.Errorf("%s: the stored value differs", method)
 			}
-			awaitReleaseOfCompressed(t, s)
+			awaitRelease(t, s)
 		}
 	}
 }
 
-func awaitReleaseOfCompressed(t *testing.T, s *Server) {
+func awaitRelease(t *testing.T, s *Server) {
 	t.Helper()
 	poll.Until(t, "the release of the memory", func() bool {
 		return s.limits.Decompressed.Used() == 0 && s.limits.Decompressed.Waiting() == 0 && queuedMemory(s) == 0
@@ -118,7 +118,7 @@ func TestAbandonedCompressedRequests(t *testing.T) {
 		must(t, conn.Close())
 		poll.Until(t, "the waits to end", func() bool { return s.limits.Decompressed.Waiting() == 0 })
 		close(store.next)
-		awaitReleaseOfCompressed(t, s)
+		awaitRelease(t, s)
 	}
 }
 
@@ -169,5 +169,5 @@ func TestRefusedCompressedRequests(t *testing.T) {
 			}
 		}
 	}
-	awaitReleaseOfCompressed(t, s)
+	awaitRelease(t, s)
 }

@@ -29,7 +29,7 @@ func paddedRequest(fields string, padding int) *emptypb.Empty {
 	return m
 }
 
-// A call without an end counts for its connection, and holds no memory for which other calls wait.
+// A call without an end counts for its connection, and holds no memory for decompression.
 func TestOpenCallsCountTheirRequest(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {
 		p := newMemberServer(t, concordtest.Start(t, 1).Node(0))
@@ -57,8 +57,30 @@ func TestOpenCallsCountTheirRequest(t *testing.T) {
 					t.Errorf("%s with %s: %d bytes count for the connection, and %d are reserved", c.method, compressor, own, shared)
 				}
 				cancel()
-				awaitReleaseOfCompressed(t, p.Server)
+				awaitRelease(t, p.Server)
 			}
+		}
+	})
+}
+
+// gRPC keeps the only request of a call until the client ends its side of the stream.
+func TestRequestCountsUntilItsStreamEnds(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		p := newMemberServer(t, concordtest.Start(t, 1).Node(0))
+		defer func() { must(t, p.end()) }()
+		for method, kept := range map[string]bool{
+			"/etcdserverpb.KV/Put": true, "/etcdserverpb.KV/RangeStream": true, "/concord.KVStream/Put": false,
+		} {
+			stream, err := p.conn.NewStream(t.Context(), bothWays, method)
+			must(t, err)
+			must(t, stream.SendMsg(paddedRequest("\x0a\x03key", 200<<10)))
+			synctest.Wait()
+			if counted := queuedMemory(p.Server); (counted > 180<<10) != kept {
+				t.Errorf("%s: %d bytes count for the connection", method, counted)
+			}
+			must(t, stream.CloseSend())
+			must(t, stream.RecvMsg(new(emptypb.Empty)))
+			awaitRelease(t, p.Server)
 		}
 	})
 }

@@ -204,6 +204,8 @@ func (i *Parser) frameEnd() {
 	case i.fromClient.endsStream() && (kind == frameData || kind == frameHeaders):
 		if c := i.calls[i.fromClient.streamID()]; c != nil {
 			i.charge(c, -c.memory)
+			c.queues.first = 0
+			i.countQueues(c)
 			c.complete = true
 			c.announced.wake()
 		}

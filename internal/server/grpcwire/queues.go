@@ -41,6 +41,9 @@ func (q *messageQueue) remove(length int64) {
 }
 
 type callQueues struct {
+	// first is the memory of the first request, until the handler has received it or the client has
+	// ended the stream. gRPC holds back the only request of a call until that end.
+	first     int64
 	requests  messageQueue // in messages, without the first one
 	responses messageQueue // in bytes
 	counted   int64        // memory that was added to the connection
@@ -50,23 +53,26 @@ type callQueues struct {
 // c have changed. The caller holds i.mu.
 func (i *Parser) countQueues(c *pendingCall) {
 	q := &c.queues
-	if change := max(q.requests.memory+q.responses.memory-uncountedQueues, 0) - q.counted; change != 0 {
+	if change := max(q.first+q.requests.memory+q.responses.memory-uncountedQueues, 0) - q.counted; change != 0 {
 		q.counted += change
 		i.account.AddQueued(change)
 	}
 }
 
-// requestArrived counts the memory that a fully received request message uses in gRPC's queue. The first message of each call is not
-// counted. The caller holds i.mu.
+// requestArrived counts the memory that a fully received request message uses in gRPC's queue. The
+// caller holds i.mu.
 func (i *Parser) requestArrived(c *pendingCall) {
-	if !c.hasRequest {
-		c.hasRequest = true
-		return
+	if !i.internals.countsQueues() {
+		return // nothing would remove the request
 	}
-	if i.internals.countsQueues() { // otherwise nothing would remove the request
-		c.queues.requests.add(1, min(c.messageBytes, StreamWindow)+RequestOverhead)
-		i.countQueues(c)
+	memory := min(c.messageBytes, StreamWindow) + RequestOverhead
+	if c.hasRequest {
+		c.queues.requests.add(1, memory)
+	} else {
+		c.queues.first = memory
 	}
+	c.hasRequest = true
+	i.countQueues(c)
 }
 
 // responseWritten subtracts sent bytes from the response queue of a stream.
@@ -93,7 +99,7 @@ func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 }
 
 // queuedStream wraps a gRPC stream, and reports the memory of its queued messages to the [Parser] after each message. To keep short
-// streams cheap, it does not report the first request, or a small first response.
+// streams cheap, it does not report a small first response.
 type queuedStream struct {
 	grpc.ServerStream
 	conn                     *Parser
@@ -110,12 +116,16 @@ func (s *queuedStream) report(change func(*callQueues)) {
 }
 
 func (s *queuedStream) RecvMsg(m any) error {
-	err := s.ServerStream.RecvMsg(m)
-	if err == nil && s.receivedFirst {
+	if err := s.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	if s.receivedFirst {
 		s.report(func(q *callQueues) { q.requests.remove(1) })
+	} else {
+		s.report(func(q *callQueues) { q.first = 0 })
 	}
 	s.receivedFirst = true
-	return err
+	return nil
 }
 
 func (s *queuedStream) SendMsg(m any) error {
