@@ -85,6 +85,27 @@ func TestRequestCountsUntilItsStreamEnds(t *testing.T) {
 	})
 }
 
+// The limits count the encoded request of such a call. A decoded transaction is far larger.
+func TestRequestStaysEncodedUntilItsStreamEnds(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		p := newMemberServer(t, concordtest.Start(t, 1).Node(0))
+		defer func() { must(t, p.end()) }()
+		stream, err := p.conn.NewStream(t.Context(), bothWays, "/etcdserverpb.KV/Txn")
+		must(t, err)
+		must(t, stream.SendMsg(paddedRequest("\x0f", 0))) // an invalid wire type
+		result := make(chan error, 1)
+		go func() { result <- stream.RecvMsg(new(emptypb.Empty)) }()
+		synctest.Wait()
+		if len(result) > 0 {
+			t.Error("the server has decoded the request before the end of the stream")
+		}
+		must(t, stream.CloseSend())
+		if err := <-result; status.Code(err) != codes.Internal {
+			t.Errorf("got %v, want the error of the decoder", err)
+		}
+	})
+}
+
 // Health and reflection need no credentials and no large requests.
 func TestStandardServicesRefuseLargeRequests(t *testing.T) {
 	t.Parallel()

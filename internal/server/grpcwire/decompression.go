@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 
+	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/server/limits"
 )
@@ -35,7 +36,7 @@ func (d *Decompression) wrapUnary(service string, m *grpc.MethodDesc) {
 	handle := m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		if requestEncoding(ctx) == encoding.Identity {
-			return handle(srv, ctx, decode, by)
+			return handle(srv, ctx, func(v any) error { return d.receivePlain(decode, v) }, by)
 		}
 		call, err := d.begin(ctx, decode, !limits.WaitsForOthers(service, m.MethodName))
 		if err != nil {
@@ -59,6 +60,24 @@ func (d *Decompression) wrapStream(_ string, m *grpc.StreamDesc) {
 		defer call.end()
 		return handle(srv, gzipStream{ServerStream: stream, call: call})
 	}
+}
+
+// receivePlain decodes the uncompressed request of a unary call into v. gRPC would decode it first,
+// and then wait for the end of the stream, holding many times the memory that is counted.
+func (d *Decompression) receivePlain(next func(any) error, v any) error {
+	var message kvstream.EncodedMessage
+	defer message.Free()
+	if err := next(&message); err != nil {
+		return err
+	}
+	return d.decode(message.Data, v)
+}
+
+func (d *Decompression) decode(data mem.BufferSlice, v any) error {
+	if err := d.Codec.Unmarshal(data, v); err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return nil
 }
 
 // requestEncoding returns the header grpc-encoding of a call, which its metadata omits. With a
@@ -103,14 +122,16 @@ type gzipCall struct {
 // receive decodes the next request into v. Its errors have the codes that gRPC uses.
 func (c *gzipCall) receive(v any) error {
 	c.releaseMemory()
-	var message rawMessage
-	defer message.free()
+	var message kvstream.EncodedMessage
+	defer message.Free()
 	if err := c.next(&message); err != nil {
 		return err
 	}
-	compressed := message.buffer.ReadOnlyData()
+	joined := message.Data.MaterializeToBuffer(mem.NopBufferPool{})
+	defer joined.Free()
+	compressed := joined.ReadOnlyData()
 	if !isGzip(compressed) { // a client decides for each message whether it compresses it
-		return c.decode(message.buffer, v)
+		return c.decode(mem.BufferSlice{joined}, v)
 	}
 	size := declaredSize(compressed)
 	if size > c.MaxBytes {
@@ -127,7 +148,7 @@ func (c *gzipCall) receive(v any) error {
 	if err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", err)
 	}
-	return c.decode(mem.SliceBuffer(data), v)
+	return c.decode(mem.BufferSlice{mem.SliceBuffer(data)}, v)
 }
 
 func (c *gzipCall) admit(compressed, decompressed int64) (release func(), err error) {
@@ -137,13 +158,6 @@ func (c *gzipCall) admit(compressed, decompressed int64) (release func(), err er
 		}
 	}
 	return c.Limits.ReserveDecompressed(c.ctx, compressed, decompressed)
-}
-
-func (c *gzipCall) decode(data mem.Buffer, v any) error {
-	if err := c.Codec.Unmarshal(mem.BufferSlice{data}, v); err != nil {
-		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
-	}
-	return nil
 }
 
 func (c *gzipCall) hold(release func()) {
@@ -182,17 +196,4 @@ func (s gzipStream) RecvMsg(m any) error { return s.call.receive(m) }
 func (s gzipStream) SendMsg(m any) error {
 	s.call.releaseMemory()
 	return s.ServerStream.SendMsg(m)
-}
-
-// rawMessage is an [encodedKeeper] with a single buffer.
-type rawMessage struct{ buffer mem.Buffer }
-
-func (m *rawMessage) KeepEncoded(data mem.BufferSlice) {
-	m.buffer = data.MaterializeToBuffer(mem.NopBufferPool{})
-}
-
-func (m *rawMessage) free() {
-	if m.buffer != nil {
-		m.buffer.Free()
-	}
 }

@@ -156,18 +156,18 @@ func (s *combinedStream) waitForResults() bool {
 }
 
 func (s *combinedStream) receiveAll() error {
-	var message encodedMessage
+	var message EncodedMessage
 	for {
 		if err := s.requests.RecvMsg(&message); err != nil {
 			return err
 		}
-		if size := message.data.Len(); size > extension.MaxBatchBytes {
-			message.free()
+		if size := message.Data.Len(); size > extension.MaxBatchBytes {
+			message.Free()
 			return status.Errorf(codes.InvalidArgument, "a message with combined calls has %d bytes; the limit is %d",
 				size, extension.MaxBatchBytes)
 		}
-		batch := extension.Batch(message.data.Materialize())
-		message.free()
+		batch := extension.Batch(message.Data.Materialize())
+		message.Free()
 		s.memory.Add(int64(len(batch)))
 		err := s.startAll(batch)
 		s.memory.Add(-int64(len(batch)))

@@ -124,11 +124,11 @@ type kvStream struct {
 }
 
 func (s *kvStream) answerAll() error {
-	var request encodedMessage
+	var request EncodedMessage
 	decode := func(v any) error {
 		// Free the encoded request after decoding, so that a large request is not in memory twice while its handler waits.
-		defer request.free()
-		return s.decode(request.data, v)
+		defer request.Free()
+		return s.decode(request.Data, v)
 	}
 	for {
 		// Receive the request before the handler starts. The latency metrics of the handler must
@@ -139,7 +139,7 @@ func (s *kvStream) answerAll() error {
 			return err
 		}
 		err := s.answer(decode)
-		request.free()
+		request.Free()
 		if err != nil {
 			return err
 		}
@@ -171,15 +171,17 @@ func (s *kvStream) stop() error {
 	return s.end
 }
 
-// encodedMessage is a received message that is decoded later. The receiver must call free.
-type encodedMessage struct{ data mem.BufferSlice }
+// EncodedMessage is a received message that is decoded later. The receiver must call Free.
+type EncodedMessage struct{ Data mem.BufferSlice }
 
-func (m *encodedMessage) free() {
-	m.data.Free()
-	m.data = nil
+// Free returns the buffers to gRPC.
+func (m *EncodedMessage) Free() {
+	m.Data.Free()
+	m.Data = nil
 }
 
-func (m *encodedMessage) KeepEncoded(data mem.BufferSlice) {
+// KeepEncoded is called by the server's codec instead of decoding.
+func (m *EncodedMessage) KeepEncoded(data mem.BufferSlice) {
 	data.Ref()
-	m.data = data
+	m.Data = data
 }
