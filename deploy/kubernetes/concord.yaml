@@ -53,7 +53,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: concord-keys-ffed2
+  name: concord-keys-e7526
 spec:
   template:
     spec:
