@@ -46,17 +46,12 @@ func (l *outboundLink) serve() (next *outboundLink) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	l.start(&wg)
-	tick := time.NewTicker(max(p.t.cfg.PeerTimeout/6, time.Millisecond))
-	defer tick.Stop()
+	wg.Go(l.keepPinging) // also during a renewal, which can take longer than PeerTimeout
 	retry := time.NewTimer(0)
 	retry.Stop()
 	defer retry.Stop()
-	l.ping()
 	for {
 		select {
-		case <-tick.C:
-			l.ping()
-			continue
 		case <-l.closed:
 			return nil
 		case <-p.renew:
@@ -101,6 +96,19 @@ func (l *outboundLink) fail(err error) {
 		}
 		close(l.closed)
 	})
+}
+
+func (l *outboundLink) keepPinging() {
+	tick := time.NewTicker(max(l.p.t.cfg.PeerTimeout/6, time.Millisecond))
+	defer tick.Stop()
+	for {
+		l.ping()
+		select {
+		case <-tick.C:
+		case <-l.closed:
+			return
+		}
+	}
 }
 
 func (l *outboundLink) ping() { l.pingOn(Control) }

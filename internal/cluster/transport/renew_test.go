@@ -37,7 +37,9 @@ func TestRenew(t *testing.T) {
 	var mu sync.Mutex
 	last := map[[2]uint64]uint64{}
 	lost := 0
-	a, b := pair(t, on, func(_ *Config, r *testHandler) {
+	a, b := pair(t, on, func(cfg *Config, r *testHandler) {
+		// On a busy machine, the senders delay pings and handshakes by seconds.
+		cfg.PeerTimeout, cfg.HandshakeTimeout = time.Minute, time.Minute
 		r.receive = func(from uint64, ch Channel, payload []byte) {
 			n := binary.LittleEndian.Uint64(payload)
 			mu.Lock()
@@ -62,7 +64,7 @@ func TestRenew(t *testing.T) {
 						time.Sleep(time.Millisecond) // the queue is full
 					}
 					sent[me][ch] = n
-					if n%64 == 0 {
+					if n%4 == 0 {
 						time.Sleep(time.Millisecond)
 					}
 				}
@@ -155,5 +157,20 @@ func TestRenewedLinkCountsSentBytes(t *testing.T) {
 		if counted := a.Peers()[0].Sent - before; counted < size {
 			t.Errorf("Sent increased by %d after a message of %d bytes", counted, size)
 		}
+	})
+}
+
+func TestOldLinkSurvivesSlowRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on := newMemory()
+		a, b := pair(t, on, nil)
+		a.SetPeer(2, b.addr, "second", "third", "fourth")
+		on.mu.Lock()
+		on.cut = true // each new connection hangs until its timeout
+		on.mu.Unlock()
+		a.Renew()
+		time.Sleep(time.Minute)
+		a.noEvent(t)
+		b.noEvent(t)
 	})
 }
