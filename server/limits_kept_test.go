@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -63,45 +64,16 @@ func TestOpenCallsCountTheirRequest(t *testing.T) {
 	})
 }
 
-// gRPC keeps the only request of a call until the client ends its side of the stream.
-func TestRequestCountsUntilItsStreamEnds(t *testing.T) {
-	virtual.Run(t, func(t *testing.T) {
-		p := newMemberServer(t, concordtest.Start(t, 1).Node(0))
-		defer func() { must(t, p.end()) }()
-		for method, kept := range map[string]bool{
-			"/etcdserverpb.KV/Put": true, "/etcdserverpb.KV/RangeStream": true, "/concord.KVStream/Put": false,
-		} {
-			stream, err := p.conn.NewStream(t.Context(), bothWays, method)
+func TestRequestIsAnsweredBeforeItsStreamEnds(t *testing.T) {
+	serveVirtually(t, func(t *testing.T, p *memberServer) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for _, method := range []string{"/etcdserverpb.KV/Put", "/etcdserverpb.KV/RangeStream", "/concord.KVStream/Put"} {
+			stream, err := p.conn.NewStream(ctx, bothWays, method)
 			must(t, err)
 			must(t, stream.SendMsg(paddedRequest("\x0a\x03key", 200<<10)))
-			synctest.Wait()
-			if counted := queuedMemory(p.Server); (counted > 180<<10) != kept {
-				t.Errorf("%s: %d bytes count for the connection", method, counted)
-			}
-			must(t, stream.CloseSend())
 			must(t, stream.RecvMsg(new(emptypb.Empty)))
 			awaitRelease(t, p.Server)
-		}
-	})
-}
-
-// The limits count the encoded request of such a call. A decoded transaction is far larger.
-func TestRequestStaysEncodedUntilItsStreamEnds(t *testing.T) {
-	virtual.Run(t, func(t *testing.T) {
-		p := newMemberServer(t, concordtest.Start(t, 1).Node(0))
-		defer func() { must(t, p.end()) }()
-		stream, err := p.conn.NewStream(t.Context(), bothWays, "/etcdserverpb.KV/Txn")
-		must(t, err)
-		must(t, stream.SendMsg(paddedRequest("\x0f", 0))) // an invalid wire type
-		result := make(chan error, 1)
-		go func() { result <- stream.RecvMsg(new(emptypb.Empty)) }()
-		synctest.Wait()
-		if len(result) > 0 {
-			t.Error("the server has decoded the request before the end of the stream")
-		}
-		must(t, stream.CloseSend())
-		if err := <-result; status.Code(err) != codes.Internal {
-			t.Errorf("got %v, want the error of the decoder", err)
 		}
 	})
 }

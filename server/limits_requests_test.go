@@ -122,10 +122,12 @@ func TestCanceledLargeRequest(t *testing.T) {
 			t.Error("a canceled put succeeded")
 		}
 	}
-	poll.Until(t, "release the memory", func() bool {
-		return s.limits.Requests.Used() == 0 && s.limits.Requests.Waiting() == 0
-	})
+	poll.Until(t, "the wait to end", func() bool { return s.limits.Requests.Waiting() == 0 })
+	if s.limits.Requests.Used() == 0 {
+		t.Error("the memory is released, although the store still has the request")
+	}
 	store.next <- struct{}{}
+	poll.Until(t, "release the memory", func() bool { return s.limits.Requests.Used() == 0 })
 }
 
 // TestStalledLargeRequest checks that a client that starts a large request and sends no more data does not prevent the

@@ -82,8 +82,14 @@ type memberServer struct {
 
 func newMemberServer(t *testing.T, node *concord.Node) *memberServer {
 	t.Helper()
+	return newMemberServerWith(t, node, Config{HTTP: HTTPConfig{Profiles: true}})
+}
+
+func newMemberServerWith(t *testing.T, node *concord.Node, cfg Config) *memberServer {
+	t.Helper()
 	l := virtual.Listen(t)
-	s, err := New(node, node, Config{Listeners: []net.Listener{l}, HTTP: HTTPConfig{Profiles: true}})
+	cfg.Listeners = []net.Listener{l}
+	s, err := New(node, node, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,23 +24,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/reflection"
-	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
-	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/etcdapi/gateway"
-	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
-	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
@@ -71,10 +64,13 @@ type Server struct {
 	metrics   *metrics.Metrics
 	samples   *pages.LoadRecorder
 	grpc      *grpc.Server
-	health    *pages.HealthService
-	gateway   *gateway.Gateway // nil if disabled
-	router    *router.Router
-	http      *http.Server
+	// gatewayGRPC serves the one connection that all clients of the gateway share, so it has no
+	// limits per connection.
+	gatewayGRPC *grpc.Server
+	health      *pages.HealthService
+	gateway     *gateway.Gateway // nil if disabled
+	router      *router.Router
+	http        *http.Server
 }
 
 // New returns a Server that listens on all addresses in cfg. To close a Server without serving,
@@ -145,10 +141,10 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	if m.Caps.ReportLimit != nil {
 		s.limits.Report = m.Caps.ReportLimit // the member forwards each event to the metrics; see Run
 	}
-	s.grpc = s.newGRPC()
+	s.setUpGRPC()
 	defer func() {
 		if err != nil {
-			s.grpc.Stop() // ends the stream workers
+			s.stopGRPC() // ends the stream workers
 		}
 	}()
 	if open := etcdapi.MethodsWithoutRight(s.grpc.GetServiceInfo()); len(open) > 0 {
@@ -213,6 +209,7 @@ func (s *Server) newHTTPServer() *http.Server {
 		AuthEnabled: s.authEnabled,
 	}
 	handler := pages.NewFilter(filter, s.router.LimitRate(s.limits.DelayLargeBodies(s.router, gateway.IsStream)))
+	handler = s.guardHTTP(conn.RefuseGRPC(handler))
 	if s.cfg.Tracing != nil {
 		handler = s.cfg.Tracing.Handler(handler)
 	}
@@ -248,83 +245,9 @@ func (s *Server) scheme() string {
 	return "http"
 }
 
-// messageSlack is the number of bytes by which gRPC's message size limit exceeds the request
-// size limit, as in etcd. A request whose size is between these limits reaches the API, which
-// rejects it with "request is too large".
-const messageSlack = 512 << 10
-
-// receiveBytes returns the maximum size of a gRPC message that the server accepts from a client.
-func (s *Server) receiveBytes() int64 {
-	return min(s.cfg.Limits.RequestBytes+messageSlack, math.MaxInt32)
-}
-
-// streamWorkers is the number of goroutines that gRPC reuses for calls. If all are in use, a call gets a
-// new goroutine. See design decision 9 in docs/contributing/adr.
-const streamWorkers = 256
-
-func (s *Server) newGRPC() *grpc.Server {
-	api := etcdapi.New(s.gate, etcdapi.Options{
-		MinLeaseTTL: s.cfg.Etcd.MinLeaseTTL, Progress: s.cfg.Etcd.WatchProgress, ClientScheme: s.scheme(), PeerScheme: s.peerScheme(),
-		AcceptsBatches: grpcwire.AcceptsBatches, Logger: s.cfg.Logger,
-	})
-	codec := grpcwire.NewCodec(s.cfg.Limits.Ops, api.ReleaseFunc)
-	g := grpc.NewServer(
-		grpc.Creds(conn.Credentials{}),
-		grpc.ForceServerCodecV2(codec),
-		grpcwire.KeepCompressed(),
-		grpc.StaticStreamWindowSize(grpcwire.StreamWindow),
-		grpc.StaticConnWindowSize(grpcwire.ConnWindow),
-		grpc.WaitForHandlers(true),
-		grpc.NumStreamWorkers(streamWorkers),
-		grpc.MaxRecvMsgSize(int(s.receiveBytes())),
-		grpc.MaxSendMsgSize(math.MaxInt32),
-		grpc.MaxConcurrentStreams(s.cfg.Streams),
-		grpc.MaxHeaderListSize(conn.HeaderBytes),
-		grpc.ConnectionTimeout(s.cfg.Handshake),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			MinTime: s.cfg.KeepAlive.MinTime, PermitWithoutStream: !s.cfg.KeepAlive.OnlyWithCalls,
-		}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: s.cfg.KeepAlive.Interval, Timeout: s.cfg.KeepAlive.Timeout}),
-	)
-	callers := grpcwire.Callers{AuthEnabled: s.authEnabled, Check: s.checkCaller}
-	decompression := grpcwire.Decompression{Codec: codec, MaxBytes: s.receiveBytes(), Callers: callers, Limits: s.limits}
-	all := callers.Registrar(decompression.Registrar(g))
-	if s.cfg.Streams >= kvstream.MinStreams {
-		all = kvstream.Add(s.gate.Stopping(), all, codec, s.limits)
-	}
-	if s.cfg.Tracing != nil {
-		all = s.cfg.Tracing.Registrar(all)
-	}
-	all = s.limits.LimitCalls(pages.CountCalls(all, s.metrics))
-	api.Register(all)
-	s.health = pages.NewHealthService(s.ready)
-	healthpb.RegisterHealthServer(api.CheckRights(all), s.health)
-	// The services Lock and Election are not in protobuf's global registry; lockpb describes them.
-	options := reflection.ServerOptions{Services: g, DescriptorResolver: lockpb.New()}
-	reflectionv1.RegisterServerReflectionServer(all, reflection.NewServerV1(options))
-	reflectionv1alpha.RegisterServerReflectionServer(all, reflection.NewServer(options)) //nolint:staticcheck // for old clients
-	s.health.AddServices(g.GetServiceInfo())
-	return g
-}
-
 func (s *Server) authEnabled() bool {
 	auth := s.member.Caps.Auth
 	return auth != nil && (s.cfg.Auth.Required || auth.Auth().Enabled)
-}
-
-// checkCaller returns nil if the caller of a gRPC call is authenticated, and otherwise an error with a gRPC status.
-func (s *Server) checkCaller(ctx context.Context) error {
-	if _, err := s.gate.Authorize(ctx, etcdapi.CredentialsOf(ctx), kv.AnyUser); err != nil {
-		return etcdapi.StatusOf(err)
-	}
-	return nil
-}
-
-func (s *Server) limitQueues(stream grpc.ServerStream) grpc.ServerStream {
-	if s.gateway != nil {
-		stream = s.gateway.LimitQueues(stream)
-	}
-	return grpcwire.LimitQueues(stream)
 }
 
 // Live returns an error if the page /livez reports a failed check.
@@ -353,10 +276,10 @@ func (s *Server) Run(ctx context.Context) error {
 	for _, l := range s.listeners {
 		group.Go(func() error { return s.split.Accept(ctx, l) })
 	}
-	serve := func(l net.Listener) func() error {
+	serve := func(g *grpc.Server, l net.Listener) func() error {
 		return func() error {
 			// Serve may start after Stop if ctx ends early.
-			if err := s.grpc.Serve(l); !errors.Is(err, grpc.ErrServerStopped) {
+			if err := g.Serve(l); !errors.Is(err, grpc.ErrServerStopped) {
 				return err
 			}
 			return nil
@@ -376,9 +299,9 @@ func (s *Server) Run(ctx context.Context) error {
 			return nil
 		})
 	}
-	group.Go(serve(s.split.GRPC()))
+	group.Go(serve(s.grpc, s.split.GRPC()))
 	if s.gateway != nil {
-		group.Go(serve(s.gateway.Listener()))
+		group.Go(serve(s.gatewayGRPC, s.gateway.Listener()))
 	}
 	group.Go(func() error {
 		if err := s.http.Serve(s.split.HTTP()); !errors.Is(err, http.ErrServerClosed) {
@@ -409,7 +332,10 @@ func (s *Server) shutdown() {
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
-		s.grpc.GracefulStop()
+		var stopping sync.WaitGroup
+		stopping.Go(s.grpc.GracefulStop)
+		stopping.Go(s.gatewayGRPC.GracefulStop)
+		stopping.Wait()
 	}()
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Drain)
 	defer cancel()
@@ -422,7 +348,7 @@ func (s *Server) shutdown() {
 	select {
 	case <-drained:
 	case <-ctx.Done():
-		s.grpc.Stop()
+		s.stopGRPC()
 		<-drained
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/sys/panics"
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
@@ -143,6 +144,7 @@ func (s *Server) pauseAfter(ctx context.Context, err error) {
 // of a query must not stop the member.
 func (s *Server) recoverPanic() {
 	if value := recover(); value != nil {
+		panics.StopUnlessHarmless(value)
 		s.warn("DNS server dropped a query after a panic", "panic", value, "stack", string(debug.Stack()))
 	}
 }

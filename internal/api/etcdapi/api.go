@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/filter"
+	"github.com/concord-kv/concord/internal/sys/panics"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -189,6 +190,17 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 		endRequire()
 		endStop()
 		end(nil)
+	}
+}
+
+// guard runs a goroutine of a stream, and ends the stream if it panics; see [panics.Guard].
+func (a *API) guard(method string, cancel context.CancelCauseFunc, serve func()) {
+	err := panics.Guard(a.opts.Logger, method, func() error {
+		serve()
+		return nil
+	})
+	if err != nil {
+		cancel(toStatus(err))
 	}
 }
 

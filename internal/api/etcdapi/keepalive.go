@@ -24,7 +24,7 @@ func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	ctx, cancel, done := s.whileUseful(stream.Context())
 	defer done()
 	k := &keepAliveStream{server: s, stream: stream, ctx: ctx, cancel: cancel}
-	go k.serve() // Recv and Send can block until this handler returns
+	go k.guard(k.serve) // Recv and Send can block until this handler returns
 	<-ctx.Done()
 	if err := context.Cause(ctx); !errors.Is(err, io.EOF) {
 		return err
@@ -40,6 +40,10 @@ type keepAliveStream struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	request pb.LeaseKeepAliveRequest // reused for each request
+}
+
+func (k *keepAliveStream) guard(serve func()) {
+	k.server.guard(pb.Lease_LeaseKeepAlive_FullMethodName, k.cancel, serve)
 }
 
 // renewal is the request to renew one lease.
@@ -63,7 +67,7 @@ func (k *keepAliveStream) serve() {
 	}
 	queue := make(chan renewal, streamRenewals)
 	defer close(queue)
-	go k.answerAll(queue)
+	go k.guard(func() { k.answerAll(queue) })
 	for ; err == nil; r, err = k.receive() {
 		if !k.enqueue(queue, r) {
 			return
@@ -188,7 +192,7 @@ func (k *keepAliveStream) renewEach(batch []renewal, results []kv.LeaseResult) {
 			}
 			renewing.Go(func() {
 				defer func() { <-k.server.renewals }()
-				renew(i)
+				k.guard(func() { renew(i) })
 			})
 		}
 	}

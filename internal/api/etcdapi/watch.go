@@ -95,7 +95,7 @@ func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	ws.progress.wake.L = ws.mu
 	ws.combined.allowed = s.opts.AcceptsBatches(ctx)
 	ws.memory.init(s.callerLimits.StreamMemory(OriginOf(ctx)))
-	go ws.receive()
+	go s.guard(pb.Watch_Watch_FullMethodName, cancel, ws.receive)
 	<-ctx.Done()
 	// Call ws.close in a new goroutine to avoid a deadlock. ws.close needs ws.mu. A watch can hold
 	// ws.mu while it is blocked in Send, and Send may stay blocked until this handler returns.

@@ -56,7 +56,7 @@ func BindWriter[Q, A any](e *wire.Endpoint[Q, A], handle func(http.ResponseWrite
 		switch {
 		case err == nil:
 			return handle(w, r, body)
-		case e.Example != "" && !errors.Is(err, kv.ErrRequestTooLarge):
+		case e.Example != "" && !errors.Is(err, kv.ErrRequestTooLarge) && !errors.Is(err, kv.ErrNoMemory):
 			return kv.WithNextStep(err, "write the request as in "+e.Example)
 		}
 		return err

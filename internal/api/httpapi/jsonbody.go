@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 
@@ -15,22 +16,44 @@ import (
 
 const jsonSpace = " \t\r\n"
 
-// ReadJSON reads the request body and passes it to [DecodeJSON].
+// ElementLimits limits the memory for the elements of the lists and maps in JSON requests.
+type ElementLimits interface {
+	// MaxElements returns how many elements a request may have.
+	MaxElements() int
+	// ReserveElements waits until there is memory for n elements of the request with the context.
+	ReserveElements(ctx context.Context, n int) (release func(), err error)
+}
+
+// ReadJSON decodes the request body like [DecodeJSON], within the memory of the member.
 func (r *Request) ReadJSON(into any) error {
 	body, err := r.ReadBody()
 	if err != nil {
 		return err
 	}
-	return DecodeJSON(body, into)
+	if r.Member == nil || r.Member.Elements == nil {
+		return DecodeJSON(body, into)
+	}
+	limits := strictjson.Limits{Depth: strictjson.MaxDepth, Elements: r.Member.Elements.MaxElements(), Reserve: r.reserveElements}
+	return decodeJSON(body, into, limits)
+}
+
+func (r *Request) reserveElements(n int) (err error) {
+	defer r.restartTimeout()
+	r.releaseElements, err = r.Member.Elements.ReserveElements(r.Request.Context(), n)
+	return err
 }
 
 // DecodeJSON decodes a request body with [strictjson.Unmarshal]. An empty body is equal to {}.
 func DecodeJSON(body []byte, into any) error {
+	return decodeJSON(body, into, strictjson.Limits{Depth: strictjson.MaxDepth})
+}
+
+func decodeJSON(body []byte, into any, limits strictjson.Limits) error {
 	text, err := toUTF8(body)
 	if err != nil || len(text) == 0 {
 		return invalidBody(err)
 	}
-	return invalidBody(strictjson.Unmarshal(text, into))
+	return invalidBody(limits.Unmarshal(text, into))
 }
 
 // JSONText checks that body is a JSON value of any type. It returns that value in UTF-8, without surrounding white space. Like
@@ -42,7 +65,7 @@ func JSONText(body []byte) ([]byte, error) {
 	case !json.Valid(text):
 		err = errors.New("the text is not valid JSON")
 	default:
-		err = strictjson.Check(text)
+		err = strictjson.Limits{Depth: strictjson.MaxDepth}.Check(text)
 	}
 	return text, invalidBody(err)
 }

@@ -36,7 +36,7 @@ const (
 	// firstRead limits how many bytes are allocated for a request body in advance, whatever its Content-Length. The buffer grows as
 	// more data arrives.
 	firstRead = 64 << 10
-	// CallTimeout is the timeout of a request, except for event streams.
+	// CallTimeout is the timeout of a request after its body has arrived. Event streams have none.
 	CallTimeout = 10 * time.Second
 )
 
@@ -111,6 +111,8 @@ type Member struct {
 	RequireProgress func(cancel context.CancelCauseFunc) (done func())
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)
+	// Elements may be nil in tests.
+	Elements ElementLimits
 
 	// These two tables hold the client IDs and the Idempotency-Key headers of recent requests. Each table has its own size limit, so
 	// that a flood of idempotency keys cannot evict the client IDs.
@@ -134,6 +136,31 @@ type Request struct {
 	ctx       context.Context
 	streams   *Streams
 	fixedBody bool // no setting changes the limit of the body
+
+	untimed         context.Context // ctx without CallTimeout; nil if the request has no timeout
+	stopTimeout     context.CancelFunc
+	releaseElements func()
+}
+
+// restartTimeout replaces the context of the request. The time to receive a body has its own
+// limit, and the wait for memory has none.
+func (r *Request) restartTimeout() {
+	if r.untimed == nil {
+		return
+	}
+	if r.stopTimeout != nil {
+		r.stopTimeout()
+	}
+	r.ctx, r.stopTimeout = context.WithTimeout(r.untimed, CallTimeout)
+}
+
+func (r *Request) end() {
+	if r.stopTimeout != nil {
+		r.stopTimeout()
+	}
+	if r.releaseElements != nil {
+		r.releaseElements()
+	}
 }
 
 // NewRequest wraps r in the [Request] that a route's handler receives. ctx carries the identity of the client. streams is nil if the
@@ -146,17 +173,21 @@ func NewRequest(ctx context.Context, r *http.Request, store Store, streams *Stre
 // serves event streams.
 func (r *Request) Context() context.Context { return r.ctx }
 
-// ReadBody returns the request body.
+// ReadBody returns the request body. It ends the context that [Request.Context] has returned
+// before.
 func (r *Request) ReadBody() ([]byte, error) {
 	if r.ContentLength == 0 {
 		return nil, nil
 	}
 	out := bytes.NewBuffer(make([]byte, 0, min(max(r.ContentLength, 0), firstRead)+bytes.MinRead))
 	_, err := out.ReadFrom(r.Body)
+	r.restartTimeout()
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
 		return nil, r.errTooLarge(tooLarge.Limit)
+	case errors.Is(err, kv.ErrNoMemory):
+		return nil, err
 	case err != nil:
 		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is incomplete: %w; nothing was done", err),
 			"send the request again")
@@ -218,10 +249,10 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 	if err := route.applyWriteHeaders(r); err != nil {
 		return err
 	}
+	defer r.end()
 	if !route.Events {
-		var cancel context.CancelFunc
-		r.ctx, cancel = context.WithTimeout(r.ctx, CallTimeout)
-		defer cancel()
+		r.untimed = r.ctx
+		r.restartTimeout()
 	}
 	if r.Body != nil && r.Body != http.NoBody {
 		limit := route.Body

@@ -6,7 +6,11 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
+	"strconv"
+	"strings"
 	"sync"
+
+	"google.golang.org/grpc/codes"
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
@@ -49,17 +53,11 @@ func (c *conn) Read(p []byte) (int, error) {
 
 // Write closes the connection if the client does not read the data in time.
 func (c *conn) Write(p []byte) (n int, err error) {
+	n, err = c.account.Write(c.Conn, p)
 	if c.parser != nil {
-		return c.parser.Write(p)
+		c.traffic.sent.Add(uint64(n))
+		c.parser.OnWrite(p[:n])
 	}
-	return c.account.Write(c.Conn, p)
-}
-
-// send writes p directly to the client, and adds the bytes to the traffic counter. The HTTP/2 frame parser calls it for frames that it
-// does not hold back.
-func (c *conn) send(p []byte) (int, error) {
-	n, err := c.account.Write(c.Conn, p)
-	c.traffic.sent.Add(uint64(n))
 	return n, err
 }
 
@@ -109,4 +107,23 @@ func Describe(r *http.Request) (*tls.ConnectionState, Serving) {
 		return a.conn.tls, a.conn.serving
 	}
 	return nil, Everything
+}
+
+// RefuseGRPC answers gRPC calls that arrive over HTTP/1 with advice, and passes other requests to
+// next. A proxy sends such calls if it offers both protocols.
+func RefuseGRPC(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") || strings.HasPrefix(r.URL.Path, "/v1/") {
+			next.ServeHTTP(w, r)
+			return
+		}
+		if a, ok := r.Context().Value(http.LocalAddrContextKey).(localAddr); ok {
+			a.conn.account.WrongProtocol("it sends gRPC over HTTP/1")
+		}
+		h := w.Header()
+		h.Set("Connection", "close") // or net/http would wait for the end of a stream of requests
+		h.Set("Content-Type", "application/grpc")
+		h.Set("Grpc-Status", strconv.Itoa(int(codes.Unimplemented)))
+		h.Set("Grpc-Message", "the member has received this gRPC call over HTTP/1; "+limits.ProtocolAdvice)
+	})
 }

@@ -194,7 +194,7 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 	if grpc {
 		detectLostClient(raw)
 		c.traffic = &s.traffic
-		c.parser = s.cfg.Internals.NewParser(s.cfg.Limits, c.account, c.send)
+		c.parser = s.cfg.Internals.NewParser(c.account)
 		return s.grpc.put(ctx, c)
 	}
 	return s.http.put(ctx, c)

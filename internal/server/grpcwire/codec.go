@@ -139,8 +139,8 @@ func MaxElements(ops int) int { return 3*ops + maxNestedOps }
 const (
 	fieldCompare, fieldSuccess, fieldFailure protowire.Number = 1, 2, 3
 	fieldNested                              protowire.Number = 4
-	// maxDepth is the maximum nesting depth that the protobuf decoder accepts.
-	maxDepth = protowire.DefaultRecursionLimit
+	// maxDepth is the nesting of messages that the codec decodes. Each level needs stack memory.
+	maxDepth = 128
 )
 
 // countElements counts the comparisons and operations of an encoded transaction. It stops counting

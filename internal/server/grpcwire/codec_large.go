@@ -87,12 +87,17 @@ func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error)
 }
 
 func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	if len(data) == 1 || !isPooledSize(data.Len()) {
+	m, ok := v.(proto.Message)
+	if !ok {
 		return c.CodecV2.Unmarshal(data, v)
 	}
-	flat := data.MaterializeToBuffer(&c.pool)
-	defer flat.Free()
-	return c.CodecV2.Unmarshal(mem.BufferSlice{flat}, v)
+	pool := mem.DefaultBufferPool()
+	if isPooledSize(data.Len()) {
+		pool = &c.pool
+	}
+	joined := data.MaterializeToBuffer(pool)
+	defer joined.Free()
+	return proto.UnmarshalOptions{RecursionLimit: maxDepth}.Unmarshal(joined.ReadOnlyData(), m)
 }
 
 // messagePool is a [mem.BufferPool] for the sizes that isPooledSize accepts. It does not clear buffers: the caller

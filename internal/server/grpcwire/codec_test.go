@@ -76,13 +76,10 @@ func TestCountElementsDepth(t *testing.T) {
 	for range 3 * maxDepth {
 		inner := append([]byte{0x22}, varint(len(deep))...)
 		inner = append(inner, deep...)
-		if len(inner) > 1<<16 { // deep enough for this test
-			break
-		}
 		deep = append(append([]byte{0x12}, varint(len(inner))...), inner...)
 	}
-	if n := countElements(deep, 1<<30, 0); n < 5000 || n > maxDepth {
-		t.Errorf("counted %d elements, want 5000 to %d", n, maxDepth)
+	if n := countElements(deep, 1<<30, 0); n != maxDepth+1 {
+		t.Errorf("counted %d elements, want %d", n, maxDepth+1)
 	}
 	if n := countElements(deep, 1<<30, maxDepth+1); n != 0 {
 		t.Errorf("counted %d elements below the maximum depth, want 0", n)

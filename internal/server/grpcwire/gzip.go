@@ -23,7 +23,7 @@ const (
 var errAboveDeclaredSize = errors.New("the data is longer than its gzip trailer states; send each message as one gzip member")
 
 // KeepCompressed returns the option that makes a server pass gzip messages to its codec unchanged.
-// The services of this server must be registered through [Decompression.Registrar].
+// The services of this server must be registered through [Receiver.Registrar].
 func KeepCompressed() grpc.ServerOption {
 	//lint:ignore SA1019 its replacement would affect all servers and clients of the process
 	return grpc.RPCDecompressor(gzipKeeper{})

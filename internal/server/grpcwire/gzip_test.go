@@ -3,6 +3,7 @@ package grpcwire
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -70,20 +71,28 @@ func FuzzGunzip(f *testing.F) {
 	})
 }
 
+type scriptedStream struct {
+	contextStream
+	next func(any) error
+}
+
+func (s *scriptedStream) RecvMsg(m any) error { return s.next(m) }
+
 func TestGzipCallHoldsOneRequest(t *testing.T) {
 	want := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, limits.SmallMessage)}
 	plain, _ := proto.Marshal(want)
-	d := &Decompression{
+	d := &Receiver{
 		Codec: newBoundedCodec(1), MaxBytes: 1 << 20, Limits: limits.New(limits.Options{}),
-		Callers: Callers{AuthEnabled: func() bool { return false }},
+		CheckCaller: func(context.Context) error { return nil },
 	}
-	call := &gzipCall{Decompression: d, ctx: t.Context(), mayHold: true}
+	stream := &scriptedStream{contextStream: contextStream{ctx: t.Context()}}
+	call := &call{ServerStream: stream, receiver: d, gzip: true, mayHold: true}
 	receive := func(what string, message []byte, holds bool) {
-		call.next = func(v any) error {
+		stream.next = func(v any) error {
 			return d.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(message[:9]), mem.SliceBuffer(message[9:])}, v)
 		}
 		got := new(pb.PutRequest)
-		if err := call.receive(got); err != nil || !proto.Equal(got, want) {
+		if err := call.RecvMsg(got); err != nil || !proto.Equal(got, want) {
 			t.Errorf("%s: got another request (error %v)", what, err)
 		}
 		if used := d.Limits.Decompressed.Used(); (used > 0) != holds {

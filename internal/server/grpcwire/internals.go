@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
@@ -26,6 +27,8 @@ type Internals struct {
 	// noStreamID is set if reading an HTTP/2 stream ID from gRPC's unexported fields has failed. The memory of queued messages is then
 	// no longer limited.
 	noStreamID atomic.Bool
+	// idFields maps the type of a stream to the index of its ID, because a search by name is slow.
+	idFields sync.Map
 }
 
 // NewInternals returns the accessor for gRPC's unexported state. Pass grpc.Version as the version. NewInternals logs an error if
@@ -47,7 +50,7 @@ func (in *Internals) countsQueues() bool { return in.tested && !in.noStreamID.Lo
 // returns 0. The memory of queued gRPC messages is then no longer limited.
 func (in *Internals) streamID(ctx context.Context) uint32 {
 	if s := reflect.Indirect(reflect.ValueOf(grpc.ServerTransportStreamFromContext(ctx))); s.Kind() == reflect.Struct {
-		if id := s.FieldByName("id"); id.CanUint() && id.Uint() != 0 {
+		if id := in.idField(s); id.CanUint() && id.Uint() != 0 {
 			return uint32(id.Uint())
 		}
 	}
@@ -56,4 +59,16 @@ func (in *Internals) streamID(ctx context.Context) uint32 {
 			"next", "build the program with an unmodified version of google.golang.org/grpc")
 	}
 	return 0
+}
+
+func (in *Internals) idField(stream reflect.Value) reflect.Value {
+	index, ok := in.idFields.Load(stream.Type())
+	if !ok {
+		field, exists := stream.Type().FieldByName("id")
+		if !exists {
+			return reflect.Value{}
+		}
+		index, _ = in.idFields.LoadOrStore(stream.Type(), field.Index)
+	}
+	return stream.FieldByIndex(index.([]int))
 }

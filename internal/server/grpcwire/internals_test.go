@@ -3,7 +3,6 @@ package grpcwire
 import (
 	"bytes"
 	"context"
-	"io"
 	"log/slog"
 	"net"
 	"strings"
@@ -40,12 +39,12 @@ type contextStream struct {
 func (s contextStream) Context() context.Context { return s.ctx }
 
 // withParser returns a stream on the connection of p.
-func withParser(ctx context.Context, p *Parser) grpc.ServerStream {
-	return contextStream{ctx: peer.NewContext(ctx, &peer.Peer{LocalAddr: parserAddr{parser: p}})}
+func withParser(ctx context.Context, p testParser) grpc.ServerStream {
+	return contextStream{ctx: peer.NewContext(ctx, &peer.Peer{LocalAddr: parserAddr{parser: p.Parser}})}
 }
 
 // queueRequests passes 1000 small requests of one stream to p, and returns the memory of its queues.
-func queueRequests(t *testing.T, p *Parser) int64 {
+func queueRequests(t *testing.T, p testParser) int64 {
 	var wire bytes.Buffer
 	client := http2test.NewClient(t, &wire)
 	must(t, client.OpenStream(1))
@@ -54,26 +53,22 @@ func queueRequests(t *testing.T, p *Parser) int64 {
 	return p.limits.Usage().ConnectionBytes
 }
 
-// reservesLargeRequest reports whether p reserves memory when gRPC enlarges the window for a large request.
-func reservesLargeRequest(t *testing.T, p *Parser) bool {
-	var fromClient, fromServer bytes.Buffer
+// startsLargeRequest reports whether the start of a large request counts as an incomplete message.
+func startsLargeRequest(t *testing.T, p testParser) bool {
+	var fromClient bytes.Buffer
 	must(t, http2.NewFramer(&fromClient, nil).WriteData(1, false, http2test.LengthPrefix(1<<20)))
 	p.OnRead(fromClient.Bytes())
-	must(t, http2.NewFramer(&fromServer, nil).WriteWindowUpdate(1, 1<<20))
-	_, err := p.Write(fromServer.Bytes())
-	must(t, err)
-	return p.limits.Requests.Used() > 0
+	return p.limits.Usage().IncompleteBytes > 0
 }
 
 func TestOnlyTestedVersionsUseInternals(t *testing.T) {
 	for version, tested := range map[string]bool{grpc.Version: true, testedVersions[0] + ".99": true, "1.0.0": false} {
 		var log strings.Builder
-		p := newTestParser(t, io.Discard)
+		p := newTestParser(t)
 		p.internals = NewInternals(version, slog.New(slog.NewTextHandler(&log, nil)))
 		got := map[string]bool{
-			"no error is logged":       !strings.Contains(log.String(), "level=ERROR"),
-			"requests are counted":     queueRequests(t, p) > 0,
-			"a large request reserves": reservesLargeRequest(t, p),
+			"no error is logged":   !strings.Contains(log.String(), "level=ERROR"),
+			"requests are counted": queueRequests(t, p) > 0,
 		}
 		ended := make(chan struct{})
 		openStream(t.Context(), t, func(s pb.Watch_WatchServer) error {
@@ -88,7 +83,7 @@ func TestOnlyTestedVersionsUseInternals(t *testing.T) {
 				t.Errorf("gRPC %s: %s: %v, want %v", version, what, ok, tested)
 			}
 		}
-		if p.limits.Usage().IncompleteBytes == 0 && !tested {
+		if !startsLargeRequest(t, p) {
 			t.Errorf("gRPC %s: the large request does not count as an incomplete message", version)
 		}
 	}
@@ -98,7 +93,7 @@ func TestOnlyTestedVersionsUseInternals(t *testing.T) {
 // it cannot notice that the handler has received them.
 func TestUnreadableStreamID(t *testing.T) {
 	var log strings.Builder
-	p := newTestParser(t, io.Discard)
+	p := newTestParser(t)
 	p.internals = NewInternals(grpc.Version, slog.New(slog.NewTextHandler(&log, nil)))
 	stream := LimitQueues(withParser(t.Context(), p)) // the context contains no stream of gRPC
 	for range 3 {

@@ -84,14 +84,12 @@ func (f *frameReader) streamID() uint32 { return binary.BigEndian.Uint32(f.heade
 // Parser measures the memory that gRPC uses for the partly received messages of one connection. gRPC neither limits nor reports this
 // memory, so Parser inspects the HTTP/2 frames in both directions.
 //
-// Parser can slow down a large message by holding back its WINDOW_UPDATE frames. It never delays other frames.
+// Parser also tells a [Receiver] the size of a message before gRPC reads it. It changes no frame.
 type Parser struct {
 	// Set by NewParser, then read only.
 	internals *Internals
-	limits    *limits.Limits
 	account   *limits.Account
 	source    *limits.Source
-	send      func(p []byte) (int, error)
 
 	fromClient, fromServer frameReader
 	registered             bool // only used by the goroutine that reads the connection
@@ -99,17 +97,10 @@ type Parser struct {
 	// counts the bytes of sent DATA frames only if hasStreams is true.
 	hasStreams atomic.Bool
 
-	large atomic.Int64 // number of calls with a large message
-	// The mutex "writing" is held while HTTP/2 frames are sent. It guards the fields fromServer and windows.
-	writing sync.Mutex
-	windows []byte // WINDOW_UPDATE frames to send after the current frame
-
 	mu     sync.Mutex              // guards the fields below
 	calls  map[uint32]*pendingCall // calls in progress, by stream ID
 	spare  *pendingCall            // an ended call, for reuse
 	memory int64
-	// unannounced is the number of gRPC calls for which the client has not yet sent the length prefix of the first message.
-	unannounced int
 	// current is the call whose DATA frame is being read, or nil if this call has ended.
 	current *pendingCall
 	// padding is the length of the frame's padding. It is -1 until the Pad Length has been read.
@@ -121,20 +112,19 @@ type pendingCall struct {
 	memory      int64
 	messageLeft int64 // bytes that are missing of the current message, without its prefix
 	messageSize uint32
-	prefixRead  int           // bytes of the message prefix
-	large       *largeMessage // nil unless the current message is large
+	prefixRead  int                 // bytes of the message prefix
+	reservation *limits.Reservation // of the current message, or nil
 
 	messageBytes int64 // size of the current message
-	hasRequest   bool  // the first message is complete
 	queues       callQueues
-	announced    announcements
+	messages     messageCounts
 }
 
-// NewParser returns the parser for a connection from which [Preface] has already been read. The function send writes to the client.
-// The caller must pass all further received data to OnRead, send all data through Write, and call Close at the end.
-func (in *Internals) NewParser(l *limits.Limits, account *limits.Account, send func(p []byte) (int, error)) *Parser {
+// NewParser returns the parser for a connection from which [Preface] has already been read. The
+// caller passes all further data to OnRead and OnWrite, and calls Close at the end.
+func (in *Internals) NewParser(account *limits.Account) *Parser {
 	return &Parser{
-		internals: in, limits: l, account: account, source: account.NewSource(), send: send,
+		internals: in, account: account, source: account.NewSource(),
 		fromClient: frameReader{payloadLeft: prefaceRest}, calls: map[uint32]*pendingCall{},
 	}
 }
@@ -177,7 +167,6 @@ func (i *Parser) frameStart() {
 				c = new(pendingCall)
 			}
 			i.calls[f.streamID()] = c
-			i.unannounced++
 			i.account.SetCalls(len(i.calls), true)
 			i.charge(c, PendingCallMemory+int64(f.length()))
 		}
@@ -186,7 +175,7 @@ func (i *Parser) frameStart() {
 		if i.current != nil && i.current.complete {
 			i.current = nil
 		}
-		if c := i.current; c != nil && (c.large == nil || c.large.reservation == nil) {
+		if c := i.current; c != nil && c.reservation == nil {
 			i.charge(c, FrameMemory(f.length()))
 		}
 		i.padding = 0
@@ -204,10 +193,11 @@ func (i *Parser) frameEnd() {
 	case i.fromClient.endsStream() && (kind == frameData || kind == frameHeaders):
 		if c := i.calls[i.fromClient.streamID()]; c != nil {
 			i.charge(c, -c.memory)
-			c.queues.first = 0
-			i.countQueues(c)
 			c.complete = true
-			c.announced.wake()
+			c.messages.wake()
+			if kind == frameHeaders { // a request without a body, such as GET, is no gRPC call
+				i.account.WrongProtocol("it sends requests other than gRPC over HTTP/2")
+			}
 		}
 	}
 }
@@ -219,15 +209,11 @@ func (i *Parser) charge(c *pendingCall, n int64) {
 
 func (i *Parser) endCall(stream uint32) {
 	if c := i.calls[stream]; c != nil {
-		i.endLarge(c)
 		i.memory -= c.memory
 		if c.queues.counted != 0 {
 			i.account.AddQueued(-c.queues.counted)
 		}
-		if c.announced.count == 0 {
-			i.unannounced--
-		}
-		c.announced.wake()
+		c.messages.wake()
 		delete(i.calls, stream)
 		i.account.SetCalls(len(i.calls), false)
 		*c = pendingCall{}
@@ -257,20 +243,22 @@ func (i *Parser) payload(piece []byte) {
 			}
 			c.messageLeft, c.prefixRead, c.messageSize = int64(c.messageSize), 0, 0
 			c.messageBytes = c.messageLeft
-			i.announceMessage(c, c.messageLeft)
+			c.messages.announced++
+			c.messages.wake()
 		} else {
 			n := min(c.messageLeft, int64(len(piece)))
 			c.messageLeft -= n
 			piece = piece[n:]
-			if c.large != nil {
+			if c.messageBytes > StreamWindow {
 				i.account.ReceivedLarge(n)
 			}
 		}
 		if c.messageLeft == 0 { // the message is complete
 			i.charge(c, -c.memory)
 			i.requestArrived(c)
-			if c.large != nil && c.large.reservation != nil {
-				c.large.reservation.Transferred()
+			if c.reservation != nil {
+				c.reservation.Transferred()
+				c.reservation = nil
 			}
 			if len(piece) > 0 || i.fromClient.payloadLeft > i.padding {
 				i.charge(c, FrameMemory(i.fromClient.length())) // this frame also contains the start of the next message
@@ -279,9 +267,9 @@ func (i *Parser) payload(piece []byte) {
 	}
 }
 
-// onWrite parses the HTTP/2 frames that the server sent. It removes the calls that have ended, and
-// releases the memory of a large request when its response starts. Only one goroutine may call it.
-func (i *Parser) onWrite(b []byte) {
+// OnWrite parses the HTTP/2 frames that the server sent, and removes the calls that have ended.
+// Only one goroutine may call it.
+func (i *Parser) OnWrite(b []byte) {
 	for len(b) > 0 {
 		var header bool
 		_, b, header = i.fromServer.next(b)
@@ -291,13 +279,6 @@ func (i *Parser) onWrite(b []byte) {
 		kind := i.fromServer.frameType()
 		if kind == frameData && i.hasStreams.Load() {
 			i.responseWritten(i.fromServer.streamID(), i.fromServer.length())
-		}
-		if kind == frameData && i.large.Load() > 0 {
-			i.mu.Lock()
-			if c := i.calls[i.fromServer.streamID()]; c != nil {
-				i.endLarge(c)
-			}
-			i.mu.Unlock()
 		}
 		if kind == frameReset || i.fromServer.endsStream() && (kind == frameHeaders || kind == frameData) {
 			i.mu.Lock()
@@ -310,3 +291,6 @@ func (i *Parser) onWrite(b []byte) {
 		}
 	}
 }
+
+// Close stops counting the incomplete messages when the connection has ended.
+func (i *Parser) Close() { i.source.Release() }

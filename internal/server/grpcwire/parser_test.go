@@ -3,11 +3,7 @@ package grpcwire
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
-	"fmt"
-	"io"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"net"
 	"testing"
@@ -21,12 +17,17 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// newTestParser returns the parser of a connection with its own limits. It sends to w.
-func newTestParser(t testing.TB, w io.Writer) *Parser {
+// testParser is the parser of a connection with its own limits.
+type testParser struct {
+	*Parser
+	limits *limits.Limits
+}
+
+func newTestParser(t testing.TB) testParser {
 	l := limits.New(limits.Options{Clients: limits.Config{InFlightBytes: 2 << 20, ArrivingBytes: 1 << 40}})
 	l.Report = func(hit observe.Limit) { t.Errorf("the limit %s was reached", hit.Limit) }
 	c, _ := net.Pipe()
-	return NewInternals(grpc.Version, slog.New(slog.DiscardHandler)).NewParser(l, l.Admit(c), w.Write)
+	return testParser{NewInternals(grpc.Version, slog.New(slog.DiscardHandler)).NewParser(l.Admit(c)), l}
 }
 
 func must(t *testing.T, err error) {
@@ -115,7 +116,7 @@ func TestParser(t *testing.T) {
 		for _, stream := range open {
 			want += stream.incompleteMemory(len(s.Header))
 		}
-		in := newTestParser(t, io.Discard)
+		in := newTestParser(t)
 		replay(r, in, wire.Bytes(), answers)
 		if got := in.limits.Usage().IncompleteBytes; got != want || got != in.memory {
 			t.Fatalf("round %d: gRPC holds %d bytes, but the limit counted %d and the connection %d", round, want, got, in.memory)
@@ -129,7 +130,7 @@ func TestParser(t *testing.T) {
 
 // replay passes the bytes of the client in random parts to in, and the frames
 // of the server at their positions.
-func replay(r *rand.Rand, in *Parser, wire []byte, answers map[int][]byte) {
+func replay(r *rand.Rand, in testParser, wire []byte, answers map[int][]byte) {
 	b := wire[len(Preface):]
 	for at := len(Preface); len(b) > 0; {
 		n := 1 + r.IntN(min(len(b), 1+r.IntN(5000)))
@@ -141,7 +142,7 @@ func replay(r *rand.Rand, in *Parser, wire []byte, answers map[int][]byte) {
 		in.OnRead(b[:n])
 		at, b = at+n, b[n:]
 		for _, c := range answers[at] {
-			in.onWrite([]byte{c})
+			in.OnWrite([]byte{c})
 		}
 	}
 }
@@ -154,55 +155,12 @@ func BenchmarkParser(b *testing.B) {
 	var answer bytes.Buffer
 	f = http2.NewFramer(&answer, nil)
 	_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: make([]byte, 12), EndHeaders: true, EndStream: true})
-	i := newTestParser(b, io.Discard)
+	i := newTestParser(b)
 	i.fromClient.payloadLeft = 0
 	b.ReportAllocs()
 	for b.Loop() {
 		i.OnRead(wire.Bytes())
-		i.onWrite(answer.Bytes())
-	}
-}
-
-// TestSplitWindowFrames checks that all frames arrive complete if gRPC splits them at any position, also the delayed
-// WINDOW_UPDATE frame of the second message.
-func TestSplitWindowFrames(t *testing.T) {
-	var sent bytes.Buffer
-	f := http2.NewFramer(&sent, nil)
-	must(t, f.WritePing(false, [8]byte{}))
-	must(t, f.WriteWindowUpdate(1, 1<<20))
-	must(t, f.WritePing(false, [8]byte{}))
-	must(t, f.WriteWindowUpdate(3, 1<<20))
-	must(t, f.WriteRSTStream(1, http2.ErrCodeNo))
-	must(t, f.WritePing(false, [8]byte{}))
-	for split := range sent.Len() {
-		var got bytes.Buffer
-		in := newTestParser(t, &got)
-		for id := uint32(1); id < 5; id += 2 {
-			in.calls[id] = new(pendingCall)
-			in.announceMessage(in.calls[id], 1<<20)
-		}
-		for _, part := range [][]byte{sent.Bytes()[:split], sent.Bytes()[split:]} {
-			if n, err := in.Write(part); n != len(part) || err != nil {
-				t.Fatalf("write of %d bytes = %d, %v", len(part), n, err)
-			}
-		}
-		in.limits.Wait()
-		in.Close()
-		count := map[string]int{}
-		for r := http2.NewFramer(nil, &got); ; {
-			frame, err := r.ReadFrame()
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			must(t, err)
-			count[fmt.Sprint(frame.Header().Type, frame.Header().StreamID)]++
-		}
-		if want := map[string]int{"PING 0": 3, "WINDOW_UPDATE 1": 1, "WINDOW_UPDATE 3": 1, "RST_STREAM 1": 1}; !maps.Equal(count, want) {
-			t.Errorf("split at byte %d: the client received %v, want %v", split, count, want)
-		}
-		if used := in.limits.Requests.Used(); used != 0 {
-			t.Errorf("split at byte %d: %d bytes are still reserved", split, used)
-		}
+		i.OnWrite(answer.Bytes())
 	}
 }
 
@@ -215,7 +173,7 @@ func (discardingStream) SendMsg(any) error { return nil }
 func TestQueueCountsWholeBuffers(t *testing.T) {
 	for size, buffer := range map[int]int64{500: 500, 1100: 4 << 10, 4200: 16 << 10, 17_000: 32 << 10, 33_000: 64 << 10, 70_000: 128 << 10} {
 		call := new(pendingCall)
-		s := &queuedStream{ServerStream: discardingStream{}, conn: newTestParser(t, io.Discard), sentFirst: true}
+		s := &queuedStream{ServerStream: discardingStream{}, conn: newTestParser(t).Parser, sentFirst: true}
 		s.id.Store(1)
 		s.conn.calls[1] = call
 		must(t, s.SendMsg(&pb.SnapshotResponse{Blob: make([]byte, size)}))

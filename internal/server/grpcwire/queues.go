@@ -41,10 +41,7 @@ func (q *messageQueue) remove(length int64) {
 }
 
 type callQueues struct {
-	// first is the memory of the first request, until the handler has received it or the client has
-	// ended the stream. gRPC holds back the only request of a call until that end.
-	first     int64
-	requests  messageQueue // in messages, without the first one
+	requests  messageQueue // in messages
 	responses messageQueue // in bytes
 	counted   int64        // memory that was added to the connection
 }
@@ -53,7 +50,7 @@ type callQueues struct {
 // c have changed. The caller holds i.mu.
 func (i *Parser) countQueues(c *pendingCall) {
 	q := &c.queues
-	if change := max(q.first+q.requests.memory+q.responses.memory-uncountedQueues, 0) - q.counted; change != 0 {
+	if change := max(q.requests.memory+q.responses.memory-uncountedQueues, 0) - q.counted; change != 0 {
 		q.counted += change
 		i.account.AddQueued(change)
 	}
@@ -62,17 +59,11 @@ func (i *Parser) countQueues(c *pendingCall) {
 // requestArrived counts the memory that a fully received request message uses in gRPC's queue. The
 // caller holds i.mu.
 func (i *Parser) requestArrived(c *pendingCall) {
-	if !i.internals.countsQueues() {
-		return // nothing would remove the request
+	c.messages.arrived++
+	if c.messages.arrived > c.messages.asked && i.internals.countsQueues() {
+		c.queues.requests.add(1, min(c.messageBytes, StreamWindow)+RequestOverhead)
+		i.countQueues(c)
 	}
-	memory := min(c.messageBytes, StreamWindow) + RequestOverhead
-	if c.hasRequest {
-		c.queues.requests.add(1, memory)
-	} else {
-		c.queues.first = memory
-	}
-	c.hasRequest = true
-	i.countQueues(c)
 }
 
 // responseWritten subtracts sent bytes from the response queue of a stream.
@@ -89,8 +80,8 @@ func (i *Parser) changeQueues(stream uint32, change func(*callQueues)) {
 	}
 }
 
-// LimitQueues wraps a stream so that the messages in gRPC's queues count as memory use of the connection. If they cannot be counted,
-// for example because the connection has no [Parser], it returns the stream unchanged.
+// LimitQueues wraps a stream so that its queued responses count as memory of the connection. It
+// returns the stream unchanged if they cannot be counted, for example without a [Parser].
 func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
 		return &queuedStream{ServerStream: stream, conn: p}
@@ -102,9 +93,9 @@ func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 // streams cheap, it does not report a small first response.
 type queuedStream struct {
 	grpc.ServerStream
-	conn                     *Parser
-	id                       atomic.Uint32 // 0 until the first report
-	receivedFirst, sentFirst bool
+	conn      *Parser
+	id        atomic.Uint32 // 0 until the first report
+	sentFirst bool
 }
 
 func (s *queuedStream) report(change func(*callQueues)) {
@@ -113,19 +104,6 @@ func (s *queuedStream) report(change func(*callQueues)) {
 		s.conn.hasStreams.Store(true)
 	}
 	s.conn.changeQueues(s.id.Load(), change)
-}
-
-func (s *queuedStream) RecvMsg(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil {
-		return err
-	}
-	if s.receivedFirst {
-		s.report(func(q *callQueues) { q.requests.remove(1) })
-	} else {
-		s.report(func(q *callQueues) { q.first = 0 })
-	}
-	s.receivedFirst = true
-	return nil
 }
 
 func (s *queuedStream) SendMsg(m any) error {

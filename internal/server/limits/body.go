@@ -5,6 +5,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/concord-kv/concord/internal/api/gate"
 )
 
 const (
@@ -66,6 +68,9 @@ func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int6
 	}
 	held := l.incomplete.newBody(body, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })
 	held.large = large
+	if account := l.open.get(gate.ConnOfRequest(r.Context())); account != nil {
+		held.onEnd = func(bytes int64) { account.countUntil(r.Context(), bytes) }
+	}
 	r.Body = held
 	return held.source.Release
 }

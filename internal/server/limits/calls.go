@@ -100,9 +100,7 @@ func (l *Limits) admitDecoded(ctx context.Context, s sender, decode func(any) er
 func (l *Limits) limitStream(service string, m *grpc.StreamDesc) {
 	handle, name := m.Handler, "/"+service+"/"+m.StreamName
 	m.Handler = func(srv any, stream grpc.ServerStream) error {
-		if !m.ClientStreams {
-			stream = singleRequestStream{ServerStream: stream, receive: l.countKept(stream.Context(), stream.RecvMsg)}
-		}
+		stream = keepingStream{ServerStream: stream, receive: l.countKept(stream.Context(), stream.RecvMsg)}
 		return l.openStream(name, func(s grpc.ServerStream) error { return handle(srv, s) }, stream)
 	}
 }

@@ -148,6 +148,8 @@ type countedBody struct {
 	read   int64 // bytes of the current message
 	added  bool
 	large  *largeBody // the same body if it can be large, otherwise nil
+	// onEnd, if not nil, takes over the memory of a body that has arrived without a reservation.
+	onEnd func(bytes int64)
 }
 
 // jsonBufferFactor estimates how many bytes of memory each received byte of JSON needs. It is 2 because the JSON decoder grows its
@@ -167,10 +169,13 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)
 	switch {
-	case err != nil:
-		b.MessageComplete()
 	case b.large != nil && b.large.memory != nil: // other memory is reserved for the request
 		b.source.set(0)
+	case err != nil:
+		if b.onEnd != nil && b.read > SmallMessage {
+			b.onEnd(jsonBufferFactor * b.read)
+		}
+		b.MessageComplete()
 	case b.read > SmallMessage:
 		if !b.added {
 			b.added = true

@@ -1,11 +1,13 @@
 package limits
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
 )
 
 const (
@@ -19,36 +21,47 @@ const (
 	RequestCopies = 2
 	// requestCopiesJSON is the memory that a large HTTP request needs, as a multiple of the size of its body.
 	requestCopiesJSON = 4
+	// peakCopies is RequestCopies plus the copy in which the codec joins the frames of a message.
+	peakCopies = RequestCopies + 1
 )
+
+// checkSize refuses a request whose copies would exceed the memory limit even if it ran alone.
+func (l *Limits) checkSize(size, copies int64) error {
+	if l.opts.Stats == nil || size <= LargeMessage {
+		return nil
+	}
+	most := l.memoryUsage().Limit / copies
+	if most == 0 || size <= most {
+		return nil
+	}
+	err := fmt.Errorf("%w: the memory limit of this member permits requests of %d MiB; nothing was done", kv.ErrNoMemory, most>>20)
+	return kv.WithNextStep(err, "send smaller requests, or raise --memory-limit")
+}
 
 // largeBody is the body of an HTTP request. Before it reads more than LargeMessage bytes, it waits until there is
 // memory for the complete request.
 type largeBody struct {
 	io.ReadCloser
-	open    *connTable
+	limits  *Limits
 	pool    *Pool
 	request *http.Request
 	control *http.ResponseController
-	// elements counts the operations of a large transaction. It is nil for other requests.
-	elements *elementCounter
 
-	read   int64
-	waited time.Duration
-	memory *Reservation
+	read    int64
+	checked int64 // the largest size that checkSize has accepted
+	waited  time.Duration
+	memory  *Reservation
 }
 
 // DelayLargeBodies delays large HTTP requests until there is memory for them. It ignores the requests
 // for which isStream returns true, because their bodies consist of many messages.
 func (l *Limits) DelayLargeBodies(next http.Handler, isStream func(*http.Request) bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		elements := l.countElements(r)
-		if r.Body == nil || r.ContentLength >= 0 && r.ContentLength <= LargeMessage && elements == nil || isStream(r) {
+		if r.Body == nil || r.ContentLength >= 0 && r.ContentLength <= LargeMessage || isStream(r) {
 			next.ServeHTTP(w, r)
 			return
 		}
-		b := &largeBody{
-			open: l.open, ReadCloser: r.Body, pool: l.Requests, request: r, control: http.NewResponseController(w), elements: elements,
-		}
+		b := &largeBody{limits: l, ReadCloser: r.Body, pool: l.Requests, request: r, control: http.NewResponseController(w)}
 		defer b.release()
 		r.Body = b
 		next.ServeHTTP(w, r)
@@ -56,7 +69,13 @@ func (l *Limits) DelayLargeBodies(next http.Handler, isStream func(*http.Request
 }
 
 func (b *largeBody) Read(p []byte) (int, error) {
-	if b.read >= LargeMessage && b.memory == nil && b.isLarge() {
+	if size := max(b.request.ContentLength, b.read); size > b.checked+LargeMessage {
+		if err := b.limits.checkSize(size, requestCopiesJSON); err != nil {
+			return 0, err
+		}
+		b.checked = size
+	}
+	if b.read >= LargeMessage && b.memory == nil {
 		if err := b.wait(); err != nil {
 			return 0, err
 		}
@@ -71,16 +90,7 @@ func (b *largeBody) Read(p []byte) (int, error) {
 			b.memory.transferred.Store(true)
 		}
 	}
-	if b.elements != nil {
-		if err := b.admitElements(p[:n]); err != nil {
-			return 0, err
-		}
-	}
 	return n, err
-}
-
-func (b *largeBody) isLarge() bool {
-	return b.request.ContentLength < 0 || b.request.ContentLength > LargeMessage
 }
 
 // wait blocks until it has reserved memory for the request. If the request has no Content-Length, its size is unknown, so wait
@@ -90,28 +100,19 @@ func (b *largeBody) wait() (err error) {
 	if b.request.ContentLength > 0 {
 		size = requestCopiesJSON * b.request.ContentLength
 	}
-	b.memory, err = b.reserve(b.pool, size)
-	return err
-}
-
-// reserve blocks until it has reserved size bytes in the pool p.
-func (b *largeBody) reserve(p *Pool, size int64) (r *Reservation, err error) {
-	c := b.open.get(gate.ConnOfRequest(b.request.Context()))
+	c := b.limits.open.get(gate.ConnOfRequest(b.request.Context()))
 	start := time.Now()
-	r = p.TryReserve(c, size)
-	if r == nil {
-		r, err = p.Reserve(b.request.Context(), c, size)
+	b.memory = b.pool.TryReserve(c, size)
+	if b.memory == nil {
+		b.memory, err = b.pool.Reserve(b.request.Context(), c, size)
 		b.waited += time.Since(start)
 		_ = b.control.SetReadDeadline(time.Now().Add(bodyGrace)) // the old deadline may have passed
 	}
-	return r, err
+	return err
 }
 
 func (b *largeBody) release() {
 	if b.memory != nil {
 		b.pool.Release(b.memory)
-	}
-	if e := b.elements; e != nil && e.memory != nil {
-		e.pool.Release(e.memory)
 	}
 }

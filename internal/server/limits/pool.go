@@ -198,10 +198,11 @@ func (p *Pool) slowConns(now time.Time) (slow []*Account) {
 		return nil
 	}
 	for _, r := range p.list() {
-		if r.conn == nil || r.transferred.Load() {
+		if r.conn == nil {
 			continue
 		}
-		if p.isStalled(r, now) || r.isBlocked(now) || now.Sub(r.since) > transferGrace+time.Duration(r.size)*time.Second/minTransferRate {
+		late := now.Sub(r.since) > transferGrace+time.Duration(r.size)*time.Second/minTransferRate
+		if r.isBlocked(now) || !r.transferred.Load() && (late || p.isStalled(r, now)) {
 			slow = append(slow, r.conn)
 		}
 	}

@@ -2,7 +2,6 @@ package limits
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,27 +47,6 @@ func TestBlockedResult(t *testing.T) {
 		c.writes.Store(step.writes)
 		if got := len(p.slowConns(now.Add(time.Duration(i) * (stallGrace + 1)))); got != step.slow {
 			t.Errorf("check %d: %d slow connections, want %d", i, got, step.slow)
-		}
-	}
-}
-
-// TestCountJSONElements checks that only operations and conditions count, also if the text arrives in single bytes.
-func TestCountJSONElements(t *testing.T) {
-	for _, c := range []struct {
-		text   string
-		nested bool
-		want   int64
-	}{
-		{`{"if":[0,0],"then":[` + strings.Repeat("{},", 5) + `{}]}`, false, 6},
-		{`{"then":[{"put":"a\",,[{\\","value":[{},{},{"b":[1,2]}]},{}]}`, false, 1},
-		{`{"success":[{"request_txn":{"success":[{},{}]}}],"x":"{{["}`, true, 7},
-	} {
-		e := elementCounter{nested: c.nested}
-		for part := range slices.Chunk([]byte(c.text), 1) {
-			e.add(part)
-		}
-		if e.count != c.want {
-			t.Errorf("%s: got %d elements, want %d", c.text, e.count, c.want)
 		}
 	}
 }

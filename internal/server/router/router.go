@@ -48,7 +48,7 @@ func New(g *gate.Gate, l *limits.Limits, m *metrics.Metrics) *Router {
 	}
 	p.member = &httpapi.Member{
 		Cluster:  func() kv.ClusterID { return g.Config().Cluster.Status().Cluster },
-		Stopping: g.Stopping(), RequireLeader: g.RequireLeader, RequireProgress: g.RequireProgress,
+		Stopping: g.Stopping(), RequireLeader: g.RequireLeader, RequireProgress: g.RequireProgress, Elements: l,
 		KeepLogin: func(ctx context.Context, r *http.Request) {
 			g.KeepLogin(ctx, p.routeCredentials(&httpapi.Route{Events: r.Method == http.MethodGet}, r))
 		},

@@ -33,6 +33,13 @@ func (r *Reader) Offset() int {
 
 // Raw reads the next JSON value, and returns its bytes as they appear in the input, without copying them.
 func (r *Reader) Raw() ([]byte, error) {
+	if kind := r.Peek(); kind == '{' || kind == '[' {
+		start := r.Offset()
+		if err := r.dec.SkipValue(); err != nil { // unlike ReadValue, it does not recurse
+			return nil, err
+		}
+		return r.text[start:r.dec.InputOffset()], nil
+	}
 	value, err := r.dec.ReadValue()
 	end := int(r.dec.InputOffset())
 	return r.text[end-len(value) : end], err

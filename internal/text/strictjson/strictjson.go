@@ -32,14 +32,40 @@ var (
 //
 // For fields with omitempty, "" and 0 are errors, because they would look like an absent field. The struct tag `input:"zero"` allows ""
 // and 0. `input:"nonzero"` forbids them even in a pointer field. `input:"nonnull"` forbids null.
-func Unmarshal(text []byte, into any) error {
+func Unmarshal(text []byte, into any) error { return Limits{}.Unmarshal(text, into) }
+
+// Unmarshal is like the function [Unmarshal], within the limits.
+func (l Limits) Unmarshal(text []byte, into any) error {
+	if err := l.admit(text, reflect.TypeOf(into)); err != nil {
+		return err
+	}
+	return explain(text, json.Unmarshal(text, into))
+}
+
+// admit checks the first value of text against the type t, and reserves its memory.
+func (l Limits) admit(text []byte, t reflect.Type) error {
 	if !utf8.Valid(text) {
 		return ErrEncoding
 	}
-	err := json.Unmarshal(text, into)
-	if err == nil {
-		return NewReader(text).check(field{Type: reflect.TypeOf(into)})
+	r := checker{Reader: NewReader(text), limits: l}
+	if err := r.check(field{Type: t}); err != nil {
+		return cmp.Or(syntaxError(text), err)
 	}
+	if l.Reserve == nil {
+		return nil
+	}
+	return l.Reserve(r.elements)
+}
+
+func syntaxError(text []byte) error {
+	if json.Valid(text) {
+		return nil
+	}
+	return explain(text, json.Unmarshal(text, new(json.RawMessage)))
+}
+
+// explain rewords an error of [json.Unmarshal], which may be nil.
+func explain(text []byte, err error) error {
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
 		return fmt.Errorf("the field %s has a JSON value of the wrong type or range: %s", wrong.Field, wrong.Value)
 	} else if ok {
@@ -57,11 +83,14 @@ func Unmarshal(text []byte, into any) error {
 }
 
 // Check returns an error unless text is one JSON value that can be decoded without loss.
-func Check(text []byte) error {
-	if !utf8.Valid(text) || !json.Valid(text) {
-		return Unmarshal(text, new(json.RawMessage))
+func Check(text []byte) error { return Limits{}.Check(text) }
+
+// Check is like the function [Check], within the limits.
+func (l Limits) Check(text []byte) error {
+	if err := l.admit(text, anyType); err != nil {
+		return err
 	}
-	return NewReader(text).check(field{Type: anyType})
+	return syntaxError(text)
 }
 
 // field describes the Go value into which a JSON value is decoded.
@@ -72,7 +101,7 @@ type field struct {
 }
 
 // check reads the next JSON value. It returns an error if the value is not acceptable for the destination field f.
-func (r *Reader) check(f field) error {
+func (r *checker) check(f field) error {
 	for f.Kind() == reflect.Pointer {
 		f.Type = f.Elem()
 	}
@@ -84,9 +113,21 @@ func (r *Reader) check(f field) error {
 		}
 		return f.checkScalar(raw)
 	}
-	if kind == '[' {
-		return r.Each(func(string) error { return r.check(f.element()) })
+	if err := r.enter(); err != nil {
+		return err
 	}
+	if kind == '{' {
+		return r.checkObject(f)
+	}
+	return r.Each(func(string) error {
+		if err := r.addElement(); err != nil {
+			return err
+		}
+		return r.check(f.element())
+	})
+}
+
+func (r *checker) checkObject(f field) error {
 	seen := map[string]bool{}
 	var invalid error // the error for a null value; it is returned last, because an error for a repeated name is more useful
 	err := r.Each(func(name string) error {
@@ -98,13 +139,19 @@ func (r *Reader) check(f field) error {
 			} else if !reflect.PointerTo(f.Type).Implements(unmarshalerType) { // such a type rejects unknown fields itself
 				return fmt.Errorf("unknown field %.64q", name)
 			}
+		} else if err := r.addElement(); err != nil {
+			return err
 		}
 		if seen[id] {
 			return fmt.Errorf("an object contains the name %.64q twice", name)
 		}
 		seen[id] = true
 		if r.Peek() == 'n' {
-			invalid = cmp.Or(invalid, r.check(value))
+			null, err := r.Raw()
+			if err != nil {
+				return err
+			}
+			invalid = cmp.Or(invalid, value.checkScalar(null))
 			return nil
 		}
 		return r.check(value)

@@ -20,11 +20,7 @@ func (g *Gateway) admit(r *http.Request) error {
 	if r.ContentLength >= 0 && r.ContentLength <= anonymousBytes {
 		return nil
 	}
-	ctx, err := runtime.AnnotateIncomingContext(r.Context(), g.mux, r, r.URL.Path)
-	if err != nil {
-		return err
-	}
-	_, rejected := g.gate.Authorize(ctx, etcdapi.CredentialsOf(ctx), kv.AnyUser)
+	rejected := g.authorize(r)
 	if rejected == nil || r.ContentLength > 0 {
 		return rejected
 	}
@@ -34,4 +30,14 @@ func (g *Gateway) admit(r *http.Request) error {
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	return nil
+}
+
+// authorize returns an error if r lacks the credentials that the member requires.
+func (g *Gateway) authorize(r *http.Request) error {
+	ctx, err := runtime.AnnotateIncomingContext(r.Context(), g.mux, r, r.URL.Path)
+	if err != nil {
+		return err
+	}
+	_, err = g.gate.Authorize(ctx, etcdapi.CredentialsOf(ctx), kv.AnyUser)
+	return err
 }

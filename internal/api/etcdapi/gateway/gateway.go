@@ -35,9 +35,8 @@ const (
 	// jsonGrowth is the factor by which the size limit of a JSON request exceeds that of a protobuf request. JSON is larger because
 	// base64 encodes 3 bytes as 4, and numbers grow even more.
 	jsonGrowth = 2
-	// jsonElementsPerOp limits the complexity of a JSON transaction. The number of "{" and "," characters may be at most this value
-	// times the maximum number of operations. A range request with all its fields needs 16.
-	jsonElementsPerOp = 16
+	// jsonElementsPerOp is the number of objects and lists in an operation that is a transaction.
+	jsonElementsPerOp = 5
 )
 
 // Prefix is the start of all paths of the gateway.
@@ -54,17 +53,22 @@ type Limits interface {
 	// ResponseSentFunc returns a function that the gateway calls each time it has sent a response of a stream on the given
 	// connection. The function releases the memory that was reserved for the response.
 	ResponseSentFunc(gate.ConnID) func()
+	// MaxElements returns how many elements a message may have.
+	MaxElements() int
+	// ReserveElements waits until there is memory for n elements of the request with the context.
+	ReserveElements(ctx context.Context, n int) (release func(), err error)
 }
 
 // Gateway is the [http.Handler] for the paths below [Prefix].
 type Gateway struct {
 	// Set by New, then read only.
-	gate   *gate.Gate
-	pipe   *bufconn.Listener
-	conn   *grpc.ClientConn
-	mux    *runtime.ServeMux
-	limit  int64 // bytes per request body, or per message of a stream
-	limits Limits
+	gate     *gate.Gate
+	pipe     *bufconn.Listener
+	conn     *grpc.ClientConn
+	mux      *runtime.ServeMux
+	limit    int64 // bytes per request body, or per message of a stream
+	elements int   // per message; see countElements
+	limits   Limits
 
 	// These contexts shut down the websockets in two steps. When the first ends, they stop reading requests. When the second ends, they
 	// close.
@@ -80,7 +84,9 @@ type Gateway struct {
 //   - limit: the maximum size of a protobuf request
 //   - elements: the maximum number of comparisons and operations in a transaction, including nested ones
 func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gateway, error) {
-	g := &Gateway{gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, limits: limits}
+	g := &Gateway{
+		gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, elements: elements * jsonElementsPerOp, limits: limits,
+	}
 	g.stopping, g.stopReading = context.WithCancel(context.Background())
 	g.killed, g.kill = context.WithCancel(context.Background())
 	var err error
@@ -92,7 +98,7 @@ func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gatewa
 	if err != nil {
 		return nil, err
 	}
-	marshaler, err := newJSONMarshaler(g.limit, elements)
+	marshaler, err := newJSONMarshaler()
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +227,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.refuse(w, r, wire.ToStatus(err))
 		return
 	}
-	g.mux.ServeHTTP(w, r)
+	g.serveMux(w, r)
 }
 
 // refuse responds with a gRPC status to a request whose body was not read to its end.

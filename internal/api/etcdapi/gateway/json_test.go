@@ -1,29 +1,33 @@
 package gateway
 
 import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
+	"github.com/concord-kv/concord/internal/server/limits"
+	"github.com/concord-kv/concord/internal/text/strictjson"
 )
 
 // TestJSONElementLimit checks the memory that the gateway uses for JSON with many elements.
 func TestJSONElementLimit(t *testing.T) {
-	m, err := newJSONMarshaler(128<<20, grpcwire.MaxElements(1000))
-	if err != nil {
-		t.Fatal(err)
-	}
 	for name, body := range map[string]string{
 		"operations": `{"success":[{}` + strings.Repeat(",{}", 2<<20) + `]}`,
 		"numbers":    `{"filters":[0` + strings.Repeat(",0", 4<<20) + `]}`,
 	} {
 		before := allocatedBytes()
-		err := m.NewDecoder(strings.NewReader(body)).Decode(new(pb.TxnRequest))
-		if err == nil || !strings.Contains(err.Error(), gate.ErrTooManyElements.Error()) {
+		err := newDecoder(t, strings.NewReader(body)).Decode(new(pb.TxnRequest))
+		if err == nil || !strings.Contains(err.Error(), strictjson.ErrTooManyElements.Error()) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if cost := allocatedBytes() - before; cost > 8*uint64(len(body)) {
@@ -33,7 +37,7 @@ func TestJSONElementLimit(t *testing.T) {
 	op := `{"request_put":{"key":"aw==","value":"dg==","lease":"1","prev_kv":true,"ignore_value":false,"ignore_lease":false}}`
 	got := new(pb.TxnRequest)
 	body := `{"success":[` + op + strings.Repeat(","+op, 999) + `]}`
-	if err := m.NewDecoder(strings.NewReader(body)).Decode(got); err != nil || len(got.Success) != 1000 {
+	if err := newDecoder(t, strings.NewReader(body)).Decode(got); err != nil || len(got.Success) != 1000 {
 		t.Errorf("valid transaction: error %v, %d operations, want 1000", err, len(got.Success))
 	}
 }
@@ -42,4 +46,38 @@ func allocatedBytes() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.TotalAlloc
+}
+
+func newDecoder(t *testing.T, body io.Reader) interface{ Decode(any) error } {
+	g, err := New(gate.New(nil, gate.Config{}), 64<<20, grpcwire.MaxElements(1000), limits.New(limits.Options{}))
+	m, marshalerErr := newJSONMarshaler()
+	if err := errors.Join(err, marshalerErr); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { g.Close(t.Context()) })
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/txn", body)
+	return m.NewDecoder(&messageBody{ReadCloser: r.Body, gateway: g, request: r, cancel: func(error) {}})
+}
+
+func TestMessagesOfAStream(t *testing.T) {
+	const messages = 2000
+	var text strings.Builder
+	for id := range messages {
+		padding := id % 3
+		if id%500 == 7 {
+			padding = 70_000
+		}
+		fmt.Fprintf(&text, `%s{"ID":%d%s}`, strings.Repeat("\n", id%4), id, strings.Repeat(" ", padding))
+	}
+	for _, split := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader, iotest.DataErrReader} {
+		d, r := newDecoder(t, split(strings.NewReader(text.String()))), new(pb.LeaseKeepAliveRequest)
+		for id := range int64(messages) {
+			if err := d.Decode(r); err != nil || r.ID != id {
+				t.Fatalf("message %d: %v, %v", id, r, err)
+			}
+		}
+		if err := d.Decode(r); !errors.Is(err, io.EOF) {
+			t.Errorf("after the last message: %v", err)
+		}
+	}
 }

@@ -82,7 +82,7 @@ func (g *Gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 		_ = messages.Close()
 	})
 	answer := &lineWriter{send: func(line []byte) error { return websocket.Message.Send(ws, string(line)) }, header: http.Header{}}
-	g.mux.ServeHTTP(answer, request)
+	g.serveMux(answer, request)
 	_ = answer.close() // the client may have closed the connection
 	_ = body.Close()
 }

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"google.golang.org/grpc"
@@ -91,7 +92,14 @@ func (s clientStream) SendMsg(m any) error {
 func (s clientStream) RecvMsg(m any) error {
 	s.responseSent()
 	defer leave(s.window.responses)
-	return s.ClientStream.RecvMsg(m)
+	err := s.ClientStream.RecvMsg(m)
+	if err == nil {
+		return nil
+	}
+	if refused, ok := errors.AsType[refusal](context.Cause(s.Context())); ok {
+		return refused.error
+	}
+	return err
 }
 
 type handlerStream struct {

@@ -1,0 +1,156 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+
+	"github.com/go-json-experiment/json/jsontext"
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/text/strictjson"
+)
+
+// serveMux passes r to grpc-gateway, with a body that decodes its messages within the limits.
+func (g *Gateway) serveMux(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	defer cancel(nil)
+	limited := r.WithContext(ctx)
+	limited.Body = &messageBody{ReadCloser: r.Body, gateway: g, request: limited, cancel: cancel}
+	g.mux.ServeHTTP(w, limited)
+}
+
+// NewDecoder returns the decoder of a body from [Gateway.serveMux].
+func (s jsonMarshaler) NewDecoder(r io.Reader) runtime.Decoder {
+	return runtime.DecoderFunc(func(v any) error {
+		body, isLimited := r.(*messageBody)
+		m, isMessage := v.(proto.Message)
+		if !isLimited || !isMessage {
+			return errors.New("the gateway cannot decode this request")
+		}
+		return body.decode(m, s.types)
+	})
+}
+
+// messageBody is the body of a request with one JSON message or a stream of them.
+type messageBody struct {
+	io.ReadCloser
+	gateway *Gateway
+	request *http.Request
+	cancel  context.CancelCauseFunc
+
+	ahead []byte // was read together with the previous message
+}
+
+// refusal is the status with which a limit has ended a request. On a stream, grpc-gateway would
+// only log the error of the decoder.
+type refusal struct{ error }
+
+func (b *messageBody) refuse(err error) error {
+	b.cancel(refusal{status.Error(codes.InvalidArgument, err.Error())})
+	return err
+}
+
+func (b *messageBody) decode(m proto.Message, types extension.JSONTypes) error {
+	text, err := b.next()
+	if err != nil {
+		return err
+	}
+	g, ctx := b.gateway, b.request.Context()
+	elements, err := countElements(text, min(g.elements, g.limits.MaxElements()))
+	if err != nil {
+		return b.refuse(err)
+	}
+	release, err := g.limits.ReserveElements(ctx, elements)
+	if err != nil {
+		return err
+	}
+	if _, keepsElements := m.(*pb.TxnRequest); keepsElements {
+		context.AfterFunc(ctx, release)
+	} else {
+		defer release()
+	}
+	options := protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: strictjson.MaxDepth}
+	extended := types.New(m)
+	if extended == nil {
+		return options.Unmarshal(text, m)
+	}
+	if err := options.Unmarshal(text, extended); err != nil {
+		return err
+	}
+	return extension.Convert(extended, m)
+}
+
+// next returns the text of the next message. Each message has its own json.Decoder, so that an
+// idle stream does not keep the buffer of a large one.
+func (b *messageBody) next() (text json.RawMessage, err error) {
+	if counted, ok := b.ReadCloser.(interface{ MessageComplete() }); ok {
+		counted.MessageComplete() // the previous message has been passed on
+	}
+	unread := bytes.NewReader(b.ahead)
+	d := json.NewDecoder(io.MultiReader(unread, &messageReader{body: b}))
+	if err := d.Decode(&text); err != nil {
+		return nil, err
+	}
+	if used := d.InputOffset(); used <= unread.Size() {
+		b.ahead = b.ahead[used:]
+		return text, nil
+	}
+	b.ahead, err = io.ReadAll(d.Buffered())
+	return text, err
+}
+
+// messageReader reads one message, and enforces its size limits.
+type messageReader struct {
+	body       *messageBody
+	read       int64
+	authorized bool
+}
+
+func (r *messageReader) Read(p []byte) (int, error) {
+	b := r.body
+	left := b.gateway.limit - r.read
+	if left <= 0 {
+		return 0, b.refuse(&http.MaxBytesError{})
+	}
+	if r.read > anonymousBytes && !r.authorized {
+		if err := b.gateway.authorize(b.request); err != nil {
+			b.cancel(refusal{wire.ToStatus(err)})
+			return 0, err
+		}
+		r.authorized = true
+	}
+	n, err := b.Read(p[:min(int64(len(p)), left, shortBody)])
+	r.read += int64(n)
+	return n, err
+}
+
+// countElements returns the number of objects, lists and other items of lists in a JSON text.
+// protojson can limit the depth of a message, but not this number.
+func countElements(text []byte, most int) (n int, err error) {
+	d := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	for n <= most {
+		parent, _ := d.StackIndex(d.StackDepth())
+		token, err := d.ReadToken()
+		if errors.Is(err, io.EOF) {
+			return n, nil
+		}
+		if err != nil {
+			return 0, err
+		}
+		if kind := token.Kind(); kind == '{' || kind == '[' || parent == '[' && kind != ']' {
+			n++
+		}
+	}
+	return 0, strictjson.ErrTooManyElements
+}

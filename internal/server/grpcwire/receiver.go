@@ -1,0 +1,240 @@
+package grpcwire
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
+	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/server/limits"
+)
+
+// Receiver receives and decompresses requests within their calls. A message needs valid
+// credentials and waits for memory if it is above [StreamWindow], or if it is compressed and above
+// [limits.SmallMessage]. Smaller ones are not checked, so that logins work and invalid requests
+// get the same errors as in etcd.
+type Receiver struct {
+	// Codec is the codec of the server; see [NewCodec].
+	Codec encoding.CodecV2
+	// MaxBytes is the maximum size of a message, before and after decompression.
+	MaxBytes int64
+	// CheckCaller returns a gRPC status if the call lacks the credentials that the member requires.
+	CheckCaller func(context.Context) error
+	Limits      *limits.Limits
+}
+
+// Registrar wraps s, which is a server with the option [KeepCompressed].
+//
+// It registers each method as one with a stream of requests, which is the same on the wire. For
+// other methods, gRPC would hold the request until the client ends the stream, and would receive a
+// second one without asking.
+func (r *Receiver) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
+	return receiverRegistrar{r, s}
+}
+
+type receiverRegistrar struct {
+	*Receiver
+	next grpc.ServiceRegistrar
+}
+
+func (r receiverRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	wrapped := grpc.ServiceDesc{ServiceName: desc.ServiceName, HandlerType: desc.HandlerType, Metadata: desc.Metadata}
+	for _, m := range desc.Methods {
+		mayHold := !limits.WaitsForOthers(desc.ServiceName, m.MethodName)
+		wrapped.Streams = append(wrapped.Streams, r.wrap(asStream(m), mayHold))
+	}
+	for _, m := range desc.Streams {
+		wrapped.Streams = append(wrapped.Streams, r.wrap(m, desc.ServiceName == extension.KVStream))
+	}
+	r.next.RegisterService(&wrapped, impl)
+}
+
+func asStream(m grpc.MethodDesc) grpc.StreamDesc {
+	return grpc.StreamDesc{StreamName: m.MethodName, Handler: func(srv any, stream grpc.ServerStream) error {
+		response, err := m.Handler(srv, stream.Context(), stream.RecvMsg, nil)
+		if err != nil {
+			return err
+		}
+		return stream.SendMsg(response)
+	}}
+}
+
+func (r *Receiver) wrap(m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
+	handle, single := m.Handler, !m.ClientStreams
+	m.ClientStreams = true
+	m.Handler = func(srv any, stream grpc.ServerStream) (err error) {
+		c := &call{ServerStream: stream, receiver: r, single: single, mayHold: mayHold}
+		if c.gzip, err = usesGzip(stream.Context()); err != nil {
+			return err
+		}
+		if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
+			c.parser, c.id = p, p.internals.streamID(stream.Context())
+		}
+		defer c.end()
+		return handle(srv, c)
+	}
+	return m
+}
+
+// usesGzip checks the header grpc-encoding of a call, which its metadata omits. With a version of
+// gRPC that lacks the method, gzip messages stay compressed, and the codec rejects them.
+func usesGzip(ctx context.Context) (bool, error) {
+	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ RecvCompress() string })
+	if !ok {
+		return false, nil
+	}
+	switch name := stream.RecvCompress(); name {
+	case "", encoding.Identity:
+		return false, nil
+	case gzipName:
+		// The limits count responses as the codec encodes them, and would miss a compressed copy.
+		return true, grpc.SetSendCompressor(ctx, encoding.Identity)
+	default: // gRPC accepts each compressor that any package of the process has registered
+		return false, status.Errorf(codes.Unimplemented, "the compression %q is not supported; use gzip or none", name)
+	}
+}
+
+// call receives the requests of one gRPC call. It holds the memory of a request until the handler
+// responds, asks for the next request, or returns.
+type call struct {
+	// Set at the start, then read only.
+	grpc.ServerStream
+	receiver *Receiver
+	parser   *Parser // nil if the sizes of messages are unknown
+	id       uint32
+	gzip     bool
+	single   bool // the method has exactly one request
+
+	mu       sync.Mutex
+	releases []func()
+	// mayHold is false if the call can keep a request without limit. Package limits then counts it
+	// for the connection, so that other calls do not wait for it. It also becomes false when the
+	// handler returns, because a goroutine of the handler may still receive.
+	mayHold bool
+}
+
+// RecvMsg decodes the next request into v. Its errors have the codes that gRPC uses.
+func (c *call) RecvMsg(v any) error {
+	c.releaseMemory()
+	release, err := c.admitNext()
+	if err != nil {
+		return err
+	}
+	if release != nil {
+		defer c.hold(release) // not before, or the response to an earlier request could release it
+	}
+	if c.gzip {
+		err = c.receiveGzip(v)
+	} else {
+		err = c.ServerStream.RecvMsg(v)
+	}
+	if c.single && errors.Is(err, io.EOF) {
+		return status.Error(codes.Internal, "the call has no request message")
+	}
+	return err
+}
+
+// admitNext waits until the next message may be received. Until then, flow control stops the
+// client after [StreamWindow] bytes. release is nil if the message needs no reservation.
+func (c *call) admitNext() (release func(), err error) {
+	if c.parser == nil {
+		return nil, nil
+	}
+	ctx, r := c.Context(), c.receiver
+	size, err := c.parser.nextMessage(ctx, c.id)
+	if err != nil || size <= StreamWindow {
+		return nil, err
+	}
+	if err := r.CheckCaller(ctx); err != nil {
+		return nil, err
+	}
+	if size > r.MaxBytes {
+		return nil, nil // gRPC refuses it by its prefix
+	}
+	reservation, err := r.Limits.ReserveMessage(ctx, c.parser.account, size)
+	if err != nil {
+		return nil, err
+	}
+	c.parser.setReservation(c.id, reservation)
+	return func() { r.Limits.Requests.Release(reservation) }, nil
+}
+
+func (c *call) receiveGzip(v any) error {
+	ctx, r := c.Context(), c.receiver
+	var message kvstream.EncodedMessage
+	defer message.Free()
+	if err := c.ServerStream.RecvMsg(&message); err != nil {
+		return err
+	}
+	joined := message.Data.MaterializeToBuffer(mem.NopBufferPool{})
+	defer joined.Free()
+	compressed := joined.ReadOnlyData()
+	if !isGzip(compressed) { // a client decides for each message whether it compresses it
+		return r.decode(joined, v)
+	}
+	size := declaredSize(compressed)
+	if size > r.MaxBytes {
+		return status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", r.MaxBytes)
+	}
+	if size > limits.SmallMessage || len(compressed) > limits.SmallMessage {
+		if err := r.CheckCaller(ctx); err != nil {
+			return err
+		}
+		release, err := r.Limits.ReserveDecompressed(ctx, int64(len(compressed)), size)
+		if err != nil {
+			return err
+		}
+		defer c.hold(release)
+	}
+	data, err := gunzip(compressed)
+	if err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", err)
+	}
+	return r.decode(mem.SliceBuffer(data), v)
+}
+
+func (r *Receiver) decode(data mem.Buffer, v any) error {
+	if err := r.Codec.Unmarshal(mem.BufferSlice{data}, v); err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return nil
+}
+
+func (c *call) SendMsg(m any) error {
+	c.releaseMemory()
+	return c.ServerStream.SendMsg(m)
+}
+
+func (c *call) hold(release func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.mayHold {
+		release()
+		return
+	}
+	c.releases = append(c.releases, release)
+}
+
+func (c *call) releaseMemory() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, release := range c.releases {
+		release()
+	}
+	c.releases = nil
+}
+
+func (c *call) end() {
+	c.mu.Lock()
+	c.mayHold = false
+	c.mu.Unlock()
+	c.releaseMemory()
+}
