@@ -124,3 +124,18 @@ func TestLargeMessageOfGatewayStreamNeedsCredentials(t *testing.T) {
 		}
 	})
 }
+
+func TestUnfinishedBodyHoldsNoElements(t *testing.T) {
+	serveVirtually(t, func(t *testing.T, p *memberServer) {
+		txn := `{"unknown":[` + strings.Repeat("0,", 30_000) + "0]}"
+		rest, client := io.Pipe()
+		defer client.Close()
+		go p.exchange(t.Context(), http.MethodPost, "/v3/kv/txn", io.MultiReader(strings.NewReader(txn), rest))
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if status, text := p.exchange(ctx, http.MethodPost, "/v3/kv/txn", strings.NewReader(txn)); status != http.StatusOK {
+			t.Errorf("another transaction: %d %s", status, text)
+		}
+	})
+}

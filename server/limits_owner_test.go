@@ -146,3 +146,24 @@ func TestGatewayClientsShareNoLimitOfStreams(t *testing.T) {
 		}
 	})
 }
+
+// Some clients end their stream in a frame of its own. An earlier status would cause a reset.
+func TestStatusWaitsForTheEndOfTheStream(t *testing.T) {
+	serveVirtually(t, func(t *testing.T, p *memberServer) {
+		stream, err := p.conn.NewStream(t.Context(), bothWays, "/etcdserverpb.KV/Put")
+		must(t, err)
+		must(t, stream.SendMsg(&pb.PutRequest{Key: []byte("a")}))
+		must(t, stream.RecvMsg(new(pb.PutResponse)))
+		ended := make(chan error, 1)
+		go func() { ended <- stream.RecvMsg(new(pb.PutResponse)) }()
+		synctest.Wait()
+		if len(ended) > 0 {
+			t.Error("the status has preceded the end of the stream")
+		}
+		must(t, stream.CloseSend())
+		synctest.Wait()
+		if len(ended) == 0 || <-ended != io.EOF {
+			t.Error("the call has not succeeded at the end of the stream")
+		}
+	})
+}

@@ -151,7 +151,7 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 		return nil, kv.Errorf(kv.Internal, "server: no access right is defined for the gRPC methods %v", open)
 	}
 	if !cfg.HTTP.NoGateway {
-		if s.gateway, err = gateway.New(s.gate, s.receiveBytes(), grpcwire.MaxElements(cfg.Limits.Ops), s.limits); err != nil {
+		if s.gateway, err = gateway.New(s.gate, s.receiveBytes(), grpcwire.MaxElements(cfg.Limits.Ops), s.limits, cfg.Logger); err != nil {
 			return nil, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
@@ -103,4 +104,25 @@ func TestGzipCallHoldsOneRequest(t *testing.T) {
 	receive("not compressed", plain, false)
 	call.end()
 	receive("after the end of the handler", compress(plain), false)
+}
+
+type recordingRegistrar struct{ streams []grpc.StreamDesc }
+
+func (r *recordingRegistrar) RegisterService(desc *grpc.ServiceDesc, _ any) { r.streams = desc.Streams }
+
+func TestOnlyStreamsThatRespondAtOnceHoldMemory(t *testing.T) {
+	for method, want := range map[string]bool{"Put": true, "Combined": false} {
+		handle := func(_ any, stream grpc.ServerStream) error {
+			released := false
+			stream.(*call).hold(func() { released = true })
+			if released == want {
+				t.Errorf("%s: the memory is released: %v", method, released)
+			}
+			return nil
+		}
+		server := new(recordingRegistrar)
+		desc := grpc.ServiceDesc{ServiceName: "concord.KVStream", Streams: []grpc.StreamDesc{{StreamName: method, Handler: handle}}}
+		new(Receiver).Registrar(server).RegisterService(&desc, nil)
+		must(t, server.streams[0].Handler(nil, contextStream{ctx: t.Context()}))
+	}
 }

@@ -2,6 +2,7 @@ package grpcwire
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc/status"
 
@@ -42,17 +43,47 @@ func (i *Parser) nextMessage(ctx context.Context, stream uint32) (size int64, er
 		if c.messages.announced == c.messages.asked {
 			return c.messageBytes, nil
 		}
-		if c.messages.changed == nil {
-			c.messages.changed = make(chan struct{}, 1)
-		}
-		if err := i.waitUnlocked(ctx, c.messages.changed); err != nil {
+		if err := i.waitUnlocked(ctx, c); err != nil {
 			return 0, err
 		}
 	}
 	return 0, nil
 }
 
-func (i *Parser) waitUnlocked(ctx context.Context, changed <-chan struct{}) error {
+// endGrace is how long a finished call waits until its client ends the stream. Before that end,
+// gRPC would reset the stream after the status, which some proxies report as a failure.
+const endGrace = time.Second
+
+// awaitEnd reports whether the client has ended a stream after the one request that the handler
+// has received.
+func (i *Parser) awaitEnd(ctx context.Context, stream uint32) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	c := i.calls[stream]
+	if c != nil && !c.complete {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, endGrace)
+		defer cancel()
+	}
+	for ; c != nil && c.messages.isSingle() && c.prefixRead == 0; c = i.calls[stream] {
+		if c.complete {
+			return true
+		}
+		if i.waitUnlocked(ctx, c) != nil {
+			break
+		}
+	}
+	return false
+}
+
+func (m *messageCounts) isSingle() bool { return m.announced == 1 && m.arrived == 1 && m.asked == 1 }
+
+// waitUnlocked waits for news of c. The call can end meanwhile, so the caller must look it up again.
+func (i *Parser) waitUnlocked(ctx context.Context, c *pendingCall) error {
+	if c.messages.changed == nil {
+		c.messages.changed = make(chan struct{}, 1)
+	}
+	changed := c.messages.changed
 	i.mu.Unlock()
 	defer i.mu.Lock()
 	select {

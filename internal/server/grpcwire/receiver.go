@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"path"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -33,9 +35,8 @@ type Receiver struct {
 
 // Registrar wraps s, which is a server with the option [KeepCompressed].
 //
-// It registers each method as one with a stream of requests, which is the same on the wire. For
-// other methods, gRPC would hold the request until the client ends the stream, and would receive a
-// second one without asking.
+// It registers each method as one with a stream of requests. For other methods, gRPC would hold
+// the request until the client ends the stream, and would receive a second one without asking.
 func (r *Receiver) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return receiverRegistrar{r, s}
 }
@@ -52,7 +53,9 @@ func (r receiverRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 		wrapped.Streams = append(wrapped.Streams, r.wrap(asStream(m), mayHold))
 	}
 	for _, m := range desc.Streams {
-		wrapped.Streams = append(wrapped.Streams, r.wrap(m, desc.ServiceName == extension.KVStream))
+		// Combined can wait for its client with a request in hand, and counts that request itself.
+		mayHold := desc.ServiceName == extension.KVStream && m.StreamName != path.Base(extension.CombinedMethod)
+		wrapped.Streams = append(wrapped.Streams, r.wrap(m, mayHold))
 	}
 	r.next.RegisterService(&wrapped, impl)
 }
@@ -78,8 +81,12 @@ func (r *Receiver) wrap(m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
 		if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
 			c.parser, c.id = p, p.internals.streamID(stream.Context())
 		}
-		defer c.end()
-		return handle(srv, c)
+		err = handle(srv, c)
+		c.end()
+		if c.hasRequest.Load() && c.parser != nil && c.parser.awaitEnd(stream.Context(), c.id) {
+			_ = stream.RecvMsg(nil) // returns when gRPC has seen the end too
+		}
+		return err
 	}
 	return m
 }
@@ -113,6 +120,8 @@ type call struct {
 	gzip     bool
 	single   bool // the method has exactly one request
 
+	hasRequest atomic.Bool // the handler has received that one request
+
 	mu       sync.Mutex
 	releases []func()
 	// mayHold is false if the call can keep a request without limit. Package limits then counts it
@@ -135,6 +144,9 @@ func (c *call) RecvMsg(v any) error {
 		err = c.receiveGzip(v)
 	} else {
 		err = c.ServerStream.RecvMsg(v)
+	}
+	if c.single && err == nil {
+		c.hasRequest.Store(true)
 	}
 	if c.single && errors.Is(err, io.EOF) {
 		return status.Error(codes.Internal, "the call has no request message")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/sys/panics"
 	"github.com/concord-kv/concord/internal/text/strictjson"
 )
 
@@ -38,7 +39,8 @@ func (s jsonMarshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		if !isLimited || !isMessage {
 			return errors.New("the gateway cannot decode this request")
 		}
-		return body.decode(m, s.types)
+		// For a stream, this runs in a goroutine of grpc-gateway.
+		return panics.Guard(body.gateway.log, body.request.URL.Path, func() error { return body.decode(m, s.types) })
 	})
 }
 
@@ -71,11 +73,17 @@ func (b *messageBody) decode(m proto.Message, types extension.JSONTypes) error {
 	if err != nil {
 		return b.refuse(err)
 	}
+	_, keepsElements := m.(*pb.TxnRequest)
+	if keepsElements { // grpc-gateway would wait for the end of the body, and hold the memory
+		if _, err := io.Copy(io.Discard, b); err != nil {
+			return err
+		}
+	}
 	release, err := g.limits.ReserveElements(ctx, elements)
 	if err != nil {
 		return err
 	}
-	if _, keepsElements := m.(*pb.TxnRequest); keepsElements {
+	if keepsElements {
 		context.AfterFunc(ctx, release)
 	} else {
 		defer release()

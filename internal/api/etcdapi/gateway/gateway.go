@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"math"
 	"net"
 	"net/http"
@@ -69,6 +70,7 @@ type Gateway struct {
 	limit    int64 // bytes per request body, or per message of a stream
 	elements int   // per message; see countElements
 	limits   Limits
+	log      *slog.Logger
 
 	// These contexts shut down the websockets in two steps. When the first ends, they stop reading requests. When the second ends, they
 	// close.
@@ -83,9 +85,10 @@ type Gateway struct {
 // New returns a gateway. The caller must run a gRPC server on [Gateway.Listener]. The numeric arguments are:
 //   - limit: the maximum size of a protobuf request
 //   - elements: the maximum number of comparisons and operations in a transaction, including nested ones
-func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gateway, error) {
+func New(entrance *gate.Gate, limit int64, elements int, limits Limits, log *slog.Logger) (*Gateway, error) {
 	g := &Gateway{
-		gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, elements: elements * jsonElementsPerOp, limits: limits,
+		gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, elements: elements * jsonElementsPerOp,
+		limits: limits, log: log,
 	}
 	g.stopping, g.stopReading = context.WithCancel(context.Background())
 	g.killed, g.kill = context.WithCancel(context.Background())

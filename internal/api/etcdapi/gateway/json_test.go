@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"runtime"
@@ -49,7 +50,7 @@ func allocatedBytes() uint64 {
 }
 
 func newDecoder(t *testing.T, body io.Reader) interface{ Decode(any) error } {
-	g, err := New(gate.New(nil, gate.Config{}), 64<<20, grpcwire.MaxElements(1000), limits.New(limits.Options{}))
+	g, err := New(gate.New(nil, gate.Config{}), 64<<20, grpcwire.MaxElements(1000), limits.New(limits.Options{}), slog.Default())
 	m, marshalerErr := newJSONMarshaler()
 	if err := errors.Join(err, marshalerErr); err != nil {
 		t.Fatal(err)
