@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -46,48 +45,11 @@ func install(ctx context.Context, o *options) (env []string, err error) {
 	}
 	if len(packages) > 0 {
 		fmt.Println("downloading Debian's", strings.Join(packages, ", "))
-		if err := unpackDebian(ctx, packages, root); err != nil {
+		if err := cluster.UnpackDebian(ctx, packages, root); err != nil {
 			return nil, err
 		}
 	}
-	var libraries []string
-	for _, pattern := range []string{"lib/*-linux-*", "usr/lib/*-linux-*", "usr/lib/*-linux-*/systemd"} {
-		found, _ := filepath.Glob(filepath.Join(root, pattern)) // the patterns are valid
-		libraries = append(libraries, found...)
-	}
 	path := []string{bin, root + "/usr/sbin", root + "/lib/systemd", root + "/usr/lib/systemd", os.Getenv("PATH")}
-	return append(os.Environ(), "PATH="+strings.Join(path, ":"), "LD_LIBRARY_PATH="+strings.Join(libraries, ":"),
+	return append(os.Environ(), "PATH="+strings.Join(path, ":"), cluster.DebianLibraries(root),
 		"CONCORD_ENDPOINTS="+strings.Join(memberAddrs(clientPort), ",")), nil
-}
-
-// unpackDebian extracts packages and their missing dependencies below root. It does not install
-// the packages, because an installation starts services and can replace /etc/resolv.conf.
-func unpackDebian(ctx context.Context, packages []string, root string) error {
-	simulate := append([]string{"install", "--simulate", "--no-install-recommends"}, packages...)
-	plan, err := cluster.Run("apt-get", simulate...)
-	if err != nil { // a new machine has no package lists
-		if _, err := cluster.Run("apt-get", "update"); err != nil {
-			return err
-		}
-		if plan, err = cluster.Run("apt-get", simulate...); err != nil {
-			return err
-		}
-	}
-	for line := range strings.Lines(plan) {
-		if words := strings.Fields(line); len(words) > 1 && words[0] == "Inst" && !slices.Contains(packages, words[1]) {
-			packages = append(packages, words[1])
-		}
-	}
-	download := exec.CommandContext(ctx, "apt-get", append([]string{"download"}, packages...)...)
-	download.Dir = root
-	if out, err := download.CombinedOutput(); err != nil {
-		return fmt.Errorf("download Debian packages: %w; if the package lists are old, run 'apt-get update'\n%s", err, out)
-	}
-	files, _ := filepath.Glob(filepath.Join(root, "*.deb")) // the pattern is valid
-	for _, file := range files {
-		if _, err := cluster.Run("dpkg-deb", "--extract", file, root); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -1,0 +1,3 @@
+// Package proxies tests the configurations in deploy that put HAProxy or nginx before the members.
+// It unpacks Debian's packages of both.
+package proxies
