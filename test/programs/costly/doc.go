@@ -1,0 +1,10 @@
+// Package costly tests that no client can stop a member or push it past its memory limit.
+//
+// It sends well-formed but costly requests to each route and gRPC method of a real process. After
+// each kind of request, the member must be within its memory, have released what the calls held,
+// and serve another client. By default, crowds of requests go only to the routes that take data.
+//
+//	go -C test/programs test ./costly
+//	go -C test/programs test ./costly -v -timeout 2h -all -seed 7
+//	go -C test/programs test ./costly -program /usr/bin/concord
+package costly
