@@ -83,6 +83,9 @@ func (p prober) test(ctx context.Context, c service.Check) error {
 		return err
 	}
 	defer conn.Close()
+	// The body of a response with status 101 ignores ctx, so only this ends the read.
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
 	u, _ := url.Parse(c.URL) // c.Target has validated the URL
 	switch u.Scheme {
 	case "http", "https":

@@ -27,6 +27,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/harness/stalled"
 )
 
 func expect(t *testing.T, c service.Check, want string) {
@@ -59,6 +60,12 @@ func TestHTTP(t *testing.T) {
 	expect(t, service.Check{URL: secure.URL + "/ok", SkipVerify: true}, "")
 	expect(t, service.Check{URL: "tcp://" + plain.Listener.Addr().String()}, "")
 	plain.Close()
+}
+
+func TestStalledTarget(t *testing.T) {
+	for _, response := range []string{stalled.Silence, stalled.Header, stalled.Body, stalled.Upgrade} {
+		expect(t, service.Check{URL: stalled.Start(t, response).URL, Timeout: 100 * time.Millisecond}, "no response within 100ms")
+	}
 }
 
 // The reason of an instance changes only after two equal errors, so an error must not contain the current time.

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/sys/httpcall"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -132,7 +133,12 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	}
 	var token *oauth2.Token
 	if err == nil {
-		token, err = config.Exchange(gooidc.ClientContext(ctx, client), code, oauth2.VerifierOption(verifier))
+		ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout) // Exchange tries two ways to send the secret
+		defer cancel()
+		err = httpcall.Do(ctx, func(ctx context.Context) (err error) {
+			token, err = config.Exchange(gooidc.ClientContext(ctx, client), code, oauth2.VerifierOption(verifier))
+			return err
+		})
 	}
 	if e, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		if status := e.Response.StatusCode; e.ErrorCode != "" && status < http.StatusTooManyRequests {

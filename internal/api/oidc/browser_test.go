@@ -14,6 +14,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/stalled"
 )
 
 type oneIssuer struct {
@@ -45,5 +48,23 @@ func TestRejectedClientSecretIsAFinding(t *testing.T) {
 	}
 	if err := issuerError("invalid_client", "no such scope"); strings.Contains(err.Error(), "secret") {
 		t.Errorf("the authorization endpoint receives no secret, but its error is %v", err)
+	}
+}
+
+func TestStalledIssuer(t *testing.T) {
+	for _, response := range []string{stalled.Silence, stalled.Body, stalled.Upgrade} {
+		t.Run("", func(t *testing.T) {
+			need.Long(t)
+			t.Parallel()
+			provider, i := stalled.Start(t, response), trust.Issuer{Name: "company"}
+			i.KeysURL = provider.URL
+			s := New(oneIssuer{issuer: i}, "", slog.New(slog.DiscardHandler))
+			_, err := s.redeem(t.Context(), i, &oauth2.Config{Endpoint: oauth2.Endpoint{TokenURL: provider.URL}}, "code", "verifier")
+			<-provider.Closed
+			s.running.Wait()
+			if found := s.Findings("n2"); kv.CodeOf(err) != kv.Unavailable || len(found) != 1 {
+				t.Errorf("after %q: got %v and the findings %v, want an unreachable issuer", response, err, found)
+			}
+		})
 	}
 }

@@ -103,6 +103,7 @@ func askGitHub(ctx context.Context, audience string) (string, error) {
 		return "", err
 	}
 	defer response.Body.Close()
+	context.AfterFunc(ctx, func() { _ = response.Body.Close() }) // with status 101, the body ignores ctx
 	var body struct{ Value string }
 	_ = json.NewDecoder(io.LimitReader(response.Body, 2*trust.MaxJWTBytes)).Decode(&body) // an error leaves no JWT
 	return checked(body.Value, fmt.Sprintf("the response of GitHub with the status %d", response.StatusCode))

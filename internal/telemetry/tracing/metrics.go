@@ -54,9 +54,10 @@ func (c Config) metricExporter(ctx context.Context) (metric.Exporter, error) {
 			}
 			opts = append(opts, otlpmetrichttp.WithEndpointURL(u))
 		}
-		return otlpmetrichttp.New(ctx, opts...)
+		exporter, err := otlpmetrichttp.New(ctx, opts...)
+		return httpMetrics{exporter}, err
 	}
-	var opts []otlpmetricgrpc.Option
+	opts := []otlpmetricgrpc.Option{otlpmetricgrpc.WithDialOption(closeIfSilent())}
 	if c.Endpoint != "" {
 		opts = append(opts, otlpmetricgrpc.WithEndpointURL(c.Endpoint))
 	}

@@ -190,9 +190,10 @@ func (c Config) traceExporter(ctx context.Context) (sdktrace.SpanExporter, error
 			}
 			opts = append(opts, otlptracehttp.WithEndpointURL(u))
 		}
-		return otlptracehttp.New(ctx, opts...)
+		exporter, err := otlptracehttp.New(ctx, opts...)
+		return httpSpans{exporter}, err
 	}
-	var opts []otlptracegrpc.Option
+	opts := []otlptracegrpc.Option{otlptracegrpc.WithDialOption(closeIfSilent())}
 	if c.Endpoint != "" {
 		opts = append(opts, otlptracegrpc.WithEndpointURL(c.Endpoint))
 	}
