@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"context"
+	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -10,6 +11,11 @@ import (
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
+
+// compileFilter compiles the filter of a call that reads or watches r.
+func (a *API) compileFilter(ctx context.Context, where string, r kv.Range) (*filter.Filter, error) {
+	return a.filters.CompileFor(ctx, a.store, fmt.Sprint(OriginOf(ctx).Addr), where, r)
+}
 
 // find serves a range request with a filter.
 func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.ReadRequest) (*pb.RangeResponse, error) {
@@ -21,7 +27,7 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 	if x.Level != nil {
 		q.Level = kv.ReadLevel(min(*x.Level, 255))
 	}
-	where, err := s.filters.CompileFor(ctx, s.store, x.Where, q)
+	where, err := s.compileFilter(ctx, x.Where, q)
 	if err != nil {
 		return nil, toStatus(err)
 	}

@@ -27,7 +27,7 @@ func (a *API) withFilter(w *watch, r *kv.WatchRequest, x *extension.WatchCreateR
 	f := &filteredWatch{to: w, selection: filter.Selection{Changed: x.Changed}, omitPrev: x.OmitPrev || !r.PrevKV, notified: time.Now()}
 	if x.Where != "" {
 		watched := kv.Range{Key: r.Key, End: r.End}
-		if f.selection.Where, err = a.filters.CompileFor(w.stream.ctx, a.store, x.Where, watched); err != nil {
+		if f.selection.Where, err = a.compileFilter(w.stream.ctx, x.Where, watched); err != nil {
 			return nil, err
 		}
 		if err = w.addMemory(f.selection.Where.Bytes()); err != nil {

@@ -68,11 +68,11 @@ func TestSetCompilesConcurrently(t *testing.T) {
 	filters := make([]*Filter, 8)
 	var running sync.WaitGroup
 	for i := range filters {
-		running.Go(func() { filters[i], _ = s.compile(`raw matches "(?i)[一-龥]"`) })
+		running.Go(func() { filters[i], _ = s.compile(t.Context(), "", `raw matches "(?i)[一-龥]"`) })
 	}
 	running.Wait()
 	for _, f := range filters {
-		if f == nil || f != filters[0] {
+		if f == nil || f.program != filters[0].program {
 			t.Fatalf("got the filters %p and %p, want one filter", f, filters[0])
 		}
 	}
@@ -107,13 +107,13 @@ func TestEvaluationStops(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		evaluations := 0
-		f := &Filter{condition: term{eval: func(*run) any {
+		f := &Filter{program: &program{condition: term{eval: func(*run) any {
 			evaluations++
 			if evaluations == 3 {
 				cancel()
 			}
 			return true
-		}}}
+		}}}}
 		if err := evaluate(ctx, f); !errors.Is(err, context.Canceled) || evaluations != 3 {
 			t.Errorf("%s: got %v after %d evaluations, want a cancellation after 3", name, err, evaluations)
 		}
@@ -124,8 +124,8 @@ func TestEvaluationStops(t *testing.T) {
 // A watch that ends must not store a result for other watches with the same filter.
 func TestCanceledWatchSharesNoResult(t *testing.T) {
 	var s Set
-	first, _ := s.compile("version == 1")
-	second, _ := s.compile("version == 1")
+	first, _ := s.compile(t.Context(), "", "version == 1")
+	second, _ := s.compile(t.Context(), "", "version == 1")
 	events := []kv.Event{{Type: kv.PutEvent, KV: kv.KeyValue{Key: []byte("a"), ModRevision: 2, Version: 1}}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -156,7 +156,7 @@ func TestCompileForOnALaggingMember(t *testing.T) {
 		return kv.RangeResult{}, nil
 	})
 	for level, want := range map[kv.ReadLevel]error{kv.Strong: nil, kv.Eventual: kv.ErrPermissionDenied} {
-		if _, err := new(Set).CompileFor(t.Context(), lagging, "a", kv.Range{Key: []byte("k"), Level: level}); !errors.Is(err, want) {
+		if _, err := new(Set).CompileFor(t.Context(), lagging, "", "a", kv.Range{Key: []byte("k"), Level: level}); !errors.Is(err, want) {
 			t.Errorf("level %v: got %v, want %v", level, err, want)
 		}
 	}

@@ -12,11 +12,10 @@ import (
 
 // term is a compiled part of an expression.
 type term struct {
+	// eval is called only by [run.eval], which enforces the limits.
 	eval func(*run) any
 	// kind is the type of the result, if it is known.
 	kind kind
-	// cost is the cost of one evaluation without loops.
-	cost int64
 }
 
 // kind is the type of a value in an expression.
@@ -42,7 +41,7 @@ const (
 )
 
 type compiler struct {
-	filter  *Filter
+	filter  *program
 	depth   int // number of enclosing functions with a condition, such as any
 	visited int // number of nodes so far
 	// These are totals for all regular expressions compiled so far: their number of instructions, and the cost of parsing their
@@ -63,14 +62,14 @@ func Compile(expression string) (*Filter, error) {
 	if err != nil {
 		return nil, syntaxError(expression, err)
 	}
-	c := compiler{filter: &Filter{source: expression, bytes: filterBytes + bytesPerCharacter*int64(len(expression))}}
+	c := compiler{filter: &program{source: expression, bytes: filterBytes + bytesPerCharacter*int64(len(expression))}}
 	condition, err := c.condition(tree.Node)
 	if err != nil {
 		return nil, positionError(expression, err)
 	}
 	c.filter.condition = condition
 	c.filter.bytes += bytesPerNode * int64(max(0, c.visited-len(expression)))
-	return c.filter, nil
+	return &Filter{program: c.filter}, nil
 }
 
 func (c *compiler) condition(n ast.Node) (term, error) {
@@ -82,7 +81,7 @@ func (c *compiler) condition(n ast.Node) (term, error) {
 }
 
 func constant(v any, k kind) term {
-	return term{eval: func(*run) any { return v }, kind: k, cost: 1}
+	return term{eval: func(*run) any { return v }, kind: k}
 }
 
 func (c *compiler) node(n ast.Node) (term, error) {
@@ -111,7 +110,7 @@ func (c *compiler) node(n ast.Node) (term, error) {
 			return term{}, nodeError{n, "#" + n.Name + " is not supported; # is the current element"}
 		}
 		depth := c.depth - 1
-		return term{eval: func(r *run) any { return r.elements[depth] }, cost: 1}, nil
+		return term{eval: func(r *run) any { return r.elements[depth] }}, nil
 	case *ast.ChainNode:
 		return c.node(n.Node)
 	case *ast.MemberNode:
@@ -134,23 +133,23 @@ func (c *compiler) node(n ast.Node) (term, error) {
 	return term{}, nodeError{n, "this syntax is not supported in filters"}
 }
 
-func (c *compiler) nodes(list ...ast.Node) (terms []term, cost int64, err error) {
+func (c *compiler) nodes(list ...ast.Node) (terms []term, err error) {
 	for _, n := range list {
 		t, err := c.node(n)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
-		terms, cost = append(terms, t), cost+t.cost
+		terms = append(terms, t)
 	}
-	return terms, cost + 1, nil
+	return terms, nil
 }
 
 func (c *compiler) list(n *ast.ArrayNode) (term, error) {
-	elements, cost, err := c.nodes(n.Nodes...)
-	return term{kind: listKind, cost: cost, eval: func(r *run) any {
+	elements, err := c.nodes(n.Nodes...)
+	return term{kind: listKind, eval: func(r *run) any {
 		out := make([]any, len(elements))
 		for i := range elements {
-			out[i] = elements[i].eval(r)
+			out[i] = r.eval(elements[i])
 		}
 		return out
 	}}, err
@@ -170,7 +169,7 @@ var names = map[string]term{
 			return nil
 		}
 		return r.key.Lease.String()
-	}, kind: textKind, cost: 5},
+	}, kind: textKind},
 }
 
 // name compiles an identifier in a filter expression. Some identifiers are predefined, such as "key" and "value". Any other one refers
@@ -179,7 +178,6 @@ func (c *compiler) name(n *ast.IdentifierNode) term {
 	f := c.filter
 	f.usesValue = f.usesValue || n.Value == "raw" || n.Value == "value"
 	if t, ok := names[n.Value]; ok {
-		t.cost = max(t.cost, 1)
 		return t
 	}
 	f.usesValue = true
@@ -188,30 +186,30 @@ func (c *compiler) name(n *ast.IdentifierNode) term {
 		i = len(f.fields)
 		f.fields = append(f.fields, n.Value)
 	}
-	return term{eval: func(r *run) any { return r.field(i) }, cost: 1}
+	return term{eval: func(r *run) any { return r.field(i) }}
 }
 
 func (c *compiler) member(n *ast.MemberNode) (term, error) {
-	t, cost, err := c.nodes(n.Node, n.Property)
+	t, err := c.nodes(n.Node, n.Property)
 	if err != nil {
 		return term{}, err
 	}
-	of, property := t[0].eval, t[1].eval
-	return term{eval: func(r *run) any { return member(r, of(r), property(r)) }, cost: cost}, nil
+	of, property := t[0], t[1]
+	return term{eval: func(r *run) any { return member(r, r.eval(of), r.eval(property)) }}, nil
 }
 
 func (c *compiler) unary(n *ast.UnaryNode) (term, error) {
 	if n.Operator == "!" || n.Operator == "not" {
 		t, err := c.condition(n.Node)
-		return term{eval: func(r *run) any { return t.eval(r) != true }, kind: boolKind, cost: t.cost + 1}, err
+		return term{eval: func(r *run) any { return r.eval(t) != true }, kind: boolKind}, err
 	}
 	t, err := c.node(n.Node)
 	if err == nil && t.kind != anyKind && t.kind != numberKind {
 		err = nodeError{n, fmt.Sprintf("%s requires a number", n.Operator)}
 	}
 	negative := n.Operator == "-"
-	return term{kind: numberKind, cost: t.cost + 1, eval: func(r *run) any {
-		switch v := t.eval(r).(type) {
+	return term{kind: numberKind, eval: func(r *run) any {
+		switch v := r.eval(t).(type) {
 		case int64:
 			if negative && v == math.MinInt64 {
 				return uint64(1 << 63)
@@ -234,14 +232,14 @@ func (c *compiler) conditional(n *ast.ConditionalNode) (term, error) {
 	if err != nil {
 		return term{}, err
 	}
-	t, cost, err := c.nodes(n.Exp1, n.Exp2)
+	t, err := c.nodes(n.Exp1, n.Exp2)
 	if err != nil {
 		return term{}, err
 	}
-	return term{cost: cost + condition.cost, eval: func(r *run) any {
-		if condition.eval(r) == true {
-			return t[0].eval(r)
+	return term{eval: func(r *run) any {
+		if r.eval(condition) == true {
+			return r.eval(t[0])
 		}
-		return t[1].eval(r)
+		return r.eval(t[1])
 	}}, nil
 }

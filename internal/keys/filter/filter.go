@@ -26,8 +26,6 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -41,11 +39,8 @@ const (
 	// maxJSON is the maximum length in bytes of a value that is decoded as JSON. A decoded value can
 	// need 50 times as much memory as its text.
 	maxJSON = 1 << 20
-	// smallJSON is the length in bytes up to which a JSON value is decoded without waiting for the semaphore [Filter.decoding], which
-	// limits the memory for decoding.
+	// smallJSON is the length in bytes up to which a value is read without a turn; see [turns].
 	smallJSON = 1 << 10
-	// maxCost limits the time to evaluate a filter for one key, in units of about 10 ns.
-	maxCost = 2_000_000
 )
 
 // Reasons why a key does not match, returned by [Filter.Match].
@@ -58,6 +53,14 @@ var (
 
 // Filter is a compiled filter expression, which selects key-value pairs. It is safe for concurrent use.
 type Filter struct {
+	*program
+	// Costly evaluations wait in turns, under the name caller. turns is nil outside of a [Set].
+	turns  *turns
+	caller string
+}
+
+// program is the part of a [Filter] that all callers with the same expression share.
+type program struct {
 	source    string
 	condition term
 	// fields lists the top-level fields that the filter expression reads from a key's JSON value.
@@ -66,9 +69,6 @@ type Filter struct {
 	usesValue bool
 	// bytes is the approximate memory of the compiled expression.
 	bytes int64
-	// decoding is a semaphore that limits the total size of the JSON values that the filters of a
-	// [Set] decode at the same time. It is nil if the filter does not belong to a Set.
-	decoding *semaphore.Weighted
 	// results caches match results. It is nil unless several watches share the filter, see [Set].
 	results atomic.Pointer[results]
 }
@@ -95,16 +95,42 @@ func (f *Filter) MatchContext(ctx context.Context, k *kv.KeyValue) (bool, error)
 
 // match is like MatchContext. If seen is not nil, match adds the JSON field names of k's value to seen.
 func (f *Filter) match(ctx context.Context, k *kv.KeyValue, seen *seenFields) (bool, error) {
+	return f.schedule(ctx, k, func(hasTurn bool) (bool, error) { return f.evaluate(k, seen, hasTurn) })
+}
+
+// schedule calls evaluate, and repeats the call in a turn if it needs one. Beginning again costs at
+// most one lap, and lets an evaluation wait without holding memory or a lock.
+func (f *Filter) schedule(ctx context.Context, k *kv.KeyValue, evaluate func(hasTurn bool) (bool, error)) (bool, error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
-	if size := int64(len(k.Value)); size > smallJSON && size <= maxJSON && f.usesValue && f.decoding != nil {
-		if err := f.decoding.Acquire(ctx, size); err != nil {
-			return false, err
-		}
-		defer f.decoding.Release(size)
+	if f.turns == nil {
+		return evaluate(true)
 	}
-	r := run{key: k, filter: f, budget: maxCost}
+	match, err := evaluate(false)
+	if errors.Is(err, errNeedsTurn) {
+		err = f.turns.run(ctx, f.caller, f.inputSize(k), func() (err error) {
+			match, err = evaluate(true)
+			return err
+		})
+	}
+	return match, err
+}
+
+// inputSize returns the number of bytes that an evaluation for k may decode or copy.
+func (f *Filter) inputSize(k *kv.KeyValue) int {
+	if !f.usesValue {
+		return 0
+	}
+	return len(k.Value)
+}
+
+func (f *Filter) evaluate(k *kv.KeyValue, seen *seenFields, hasTurn bool) (bool, error) {
+	if !hasTurn && f.inputSize(k) > smallJSON {
+		return false, errNeedsTurn
+	}
+	r := run{key: k, filter: f, meter: meter{hasTurn: hasTurn}}
+	defer r.close()
 	if len(f.fields) > 0 {
 		if err := r.readObject(); err != nil {
 			return false, err
@@ -113,18 +139,15 @@ func (f *Filter) match(ctx context.Context, k *kv.KeyValue, seen *seenFields) (b
 			seen.add(f.fields, r.object.raw)
 		}
 	}
-	result := f.condition.eval(&r)
-	if r.budget < 0 {
-		return false, ErrTooExpensive
-	}
-	return result == true, nil
+	result := r.eval(f.condition)
+	return result == true, r.err
 }
 
 // run is the evaluation of a filter for one key.
 type run struct {
+	meter
 	key    *kv.KeyValue
 	filter *Filter
-	budget int64 // remaining cost; negative after the budget is exceeded
 	object object
 	// keyText and valueText cache the key and its value as strings.
 	keyText, valueText lazyText
@@ -150,9 +173,14 @@ func (l *lazyText) of(data []byte) string {
 	return l.text
 }
 
-// spend subtracts cost from the time budget. It returns false if the budget is exceeded; the result
-// of the evaluation is then ignored.
-func (r *run) spend(cost int64) bool {
-	r.budget -= cost
-	return r.budget >= 0
+// eval returns the value of t, or nil if the evaluation has stopped.
+func (r *run) eval(t term) any {
+	if r.err != nil {
+		return nil
+	}
+	v := t.eval(r)
+	if !r.advance(stepsOf(v)) {
+		return nil
+	}
+	return v
 }

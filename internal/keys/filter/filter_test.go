@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/cost"
 )
 
 func TestMatch(t *testing.T) {
@@ -89,27 +92,36 @@ func TestMatchWithoutObject(t *testing.T) {
 	}
 }
 
+func listOf(element string, n int) string {
+	return "[" + strings.Repeat(element+",", n-1) + element + "]"
+}
+
+// costOfFilter is enough to compile a filter, and to evaluate it twice.
+var costOfFilter = cost.Limit{Time: time.Second, Bytes: 1 << 30}
+
+// Long texts are searched in parts.
+func TestSearchInLongText(t *testing.T) {
+	f := compile(t, `raw contains "näh" && !(raw contains "nähe") && raw matches "^ *\\bnäh( +|x{400})$" && !(raw matches "h$|x{400}")`)
+	for at := 1015; at < 1035; at++ {
+		if match, err := f.Match(&kv.KeyValue{Value: []byte(strings.Repeat(" ", at) + "näh" + strings.Repeat(" ", 1100))}); !match {
+			t.Errorf("position %d: got no match and the error %v", at, err)
+		}
+	}
+}
+
 func TestBudget(t *testing.T) {
-	list := `{"a":[` + strings.TrimSuffix(strings.Repeat("1,", 5000), ",") + `],"s":"` + strings.Repeat("x", 400_000) + `","n":[` + strings.Repeat("1", 100_000) + `]}`
-	for _, expression := range []string{
-		`any(a, any(a, any(a, # == 2)))`,
-		`any(a, s contains "y")`,
-		`any(a, s matches "x*y")`,
-		`any(a, upper(s) == "y")`,
-		`count(a, a == a) == 0`,
-		`any(a, int(s) == 1)`,
-		`any(a, s startsWith s && false)`,
-		`any(a, value[s] == 1)`,
-		`any(a, s in value)`,
-		`any(a, n[0] == 1)`,
+	list := `{"a":` + listOf("1", 5000) + `,"s":"` + strings.Repeat("x", 400_000) + `","n":[` + strings.Repeat("1", 100_000) + `]}`
+	for _, condition := range []string{
+		`any(a, # == 2)`, `s contains "y"`, `s matches "x*y"`, `upper(s) == "y"`, `a == a`, `int(s) == 1`,
+		`s startsWith s && false`, `value[s] == 1`, `s in value`, `n[0] == 1`, `len(s) == 1`, `1e308 % 1e-300 > 1`,
 	} {
-		f, err := Compile(expression)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if match, err := f.Match(&kv.KeyValue{Value: []byte(list)}); match || !errors.Is(err, ErrTooExpensive) {
-			t.Errorf("%s: %v, %v; want false, %v", expression, match, err, ErrTooExpensive)
-		}
+		synctest.Test(t, func(t *testing.T) { // the limit also applies while the time of day stands still
+			defer costOfFilter.Start(t)()
+			f := compile(t, "any(a, any(a, "+condition+"))")
+			if match, err := f.Match(&kv.KeyValue{Value: []byte(list)}); match || !errors.Is(err, ErrTooExpensive) {
+				t.Errorf("%s: %v, %v; want false, %v", condition, match, err, ErrTooExpensive)
+			}
+		})
 	}
 	large := fmt.Appendf(nil, `{"a":"%s"}`, strings.Repeat("x", maxJSON))
 	for _, expression := range []string{`a != nil`, `value != nil`} {
@@ -173,7 +185,11 @@ func FuzzFilter(f *testing.F) {
 	f.Add(`any(tags, # matches "a+") || tags[-1] in ["b"] ? raw != "x" : value.a?.b == 1.5`, `{"tags":["a"]}`)
 	f.Add(`count(value, .n % 2 == 0) >= len(value) - 1`, `[{"n":1}]`)
 	f.Add(nested("(", "?:a)", 20), `{"a":true}`)
+	f.Add(`any(value, any(value, 1e308 % 1e-300 > 1))`, listOf("1", 1000))
+	f.Add(`any(value, 1 in value)`, listOf("5e-324", 700))
+	f.Add(`raw matches "(x?){100}y"`, strings.Repeat("x", 1<<20))
 	f.Fuzz(func(t *testing.T, expression, value string) {
+		defer costOfFilter.Start(t)()
 		filter, allocated, err := compileMeasured(expression)
 		if allocated > 64<<20 {
 			t.Fatalf("compile %q: allocated %d bytes", expression, allocated)
@@ -187,6 +203,9 @@ func FuzzFilter(f *testing.F) {
 		k := kv.KeyValue{Key: []byte("k"), Value: []byte(value), Version: 1}
 		first, err1 := filter.Match(&k)
 		second, err2 := filter.Match(&k)
+		if errors.Is(errors.Join(err1, err2), errTimeLimit) && !(first && second) {
+			return // only the time may differ between two evaluations
+		}
 		if first != second || !errors.Is(err1, err2) || first && err1 != nil {
 			t.Errorf("%q with %q: %v, %v, then %v, %v", expression, value, first, err1, second, err2)
 		}

@@ -19,10 +19,9 @@ var functions = map[string]struct {
 }{
 	"float": {number, numberKind},
 	"int":   {number, numberKind},
-	"len": {func(r *run, v any) any {
+	"len": {func(_ *run, v any) any {
 		switch v := v.(type) {
 		case string:
-			r.spend(int64(len(v)) / 16)
 			return int64(utf8.RuneCountInString(v))
 		case []any:
 			return int64(len(v))
@@ -38,11 +37,8 @@ var functions = map[string]struct {
 // number converts a text to a number. The result is nil if the text is not a number in JSON.
 func number(r *run, v any) any {
 	if text, ok := v.(string); ok {
-		if !r.spend(int64(len(text)) / 16) {
-			return nil
-		}
 		text = strings.Trim(text, " \t\r\n")
-		if text == "" || !strings.Contains("-0123456789", text[:1]) || !r.spend(int64(len(text))) {
+		if text == "" || !strings.Contains("-0123456789", text[:1]) || !r.convert(text) {
 			return nil // in particular, do not decode a long list
 		}
 		v, _ = decode([]byte(text))
@@ -57,7 +53,7 @@ func number(r *run, v any) any {
 func letters(f func(string) string) func(*run, any) any {
 	return func(r *run, v any) any {
 		text, ok := v.(string)
-		if !ok || !r.spend(int64(len(text))) {
+		if !ok || !r.convert(text) {
 			return nil
 		}
 		return f(text)
@@ -77,7 +73,7 @@ func (c *compiler) call(n ast.Node, name string, arguments []ast.Node) (term, er
 		return term{}, nodeError{n, fmt.Sprintf("%s requires one argument", name)}
 	}
 	t, err := c.node(arguments[0])
-	return term{eval: func(r *run) any { return f.f(r, t.eval(r)) }, kind: f.result, cost: t.cost + 1}, err
+	return term{eval: func(r *run) any { return f.f(r, r.eval(t)) }, kind: f.result}, err
 }
 
 func unknownFunction(name string) string {
@@ -115,19 +111,19 @@ func (c *compiler) loop(n ast.Node, name string, arguments []ast.Node) (term, er
 		return term{}, err
 	}
 	matching := func(r *run) (matches, all int64, isList bool) {
-		elements, isList := list.eval(r).([]any)
+		elements, isList := r.eval(list).([]any)
 		for _, element := range elements {
-			if !r.spend(condition.cost) {
+			if r.err != nil {
 				break
 			}
 			r.elements = append(r.elements[:depth-1], r.normalize(element))
-			if condition.eval(r) == true {
+			if r.eval(condition) == true {
 				matches++
 			}
 		}
 		return matches, int64(len(elements)), isList
 	}
-	t := term{kind: boolKind, cost: list.cost + 1, eval: func(r *run) any {
+	t := term{kind: boolKind, eval: func(r *run) any {
 		matches, all, isList := matching(r)
 		return isList && (name == "any" && matches > 0 || name == "all" && matches == all || name == "none" && matches == 0)
 	}}

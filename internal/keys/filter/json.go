@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// object caches those fields of a JSON object that the filter expression uses. Its slices have the order of [Filter.fields].
+// object caches those fields of a JSON object that the filter expression uses. Its slices have the order of [program.fields].
 type object struct {
 	raw     map[string]json.RawMessage
 	values  []any
@@ -32,12 +32,12 @@ func (r *run) readObject() error {
 	return nil
 }
 
-// field returns the JSON field that has index i in [Filter.fields], or nil if it is missing.
+// field returns the JSON field that has index i in [program.fields], or nil if it is missing.
 func (r *run) field(i int) any {
 	if !r.object.decoded[i] {
 		r.object.decoded[i] = true
 		if raw, ok := r.object.raw[r.filter.fields[i]]; ok {
-			r.object.values[i], _ = decode(raw)
+			r.untimed(func() { r.object.values[i], _ = decode(raw) })
 		}
 	}
 	return r.object.values[i]
@@ -50,11 +50,11 @@ func (r *run) value() any {
 	}
 	r.decoded = true
 	if len(r.key.Value) > maxJSON {
-		r.budget = -1
+		r.stop(ErrTooExpensive)
 		return nil
 	}
 	var ok bool
-	r.whole, ok = decode(r.jsonText())
+	r.untimed(func() { r.whole, ok = decode(r.jsonText()) })
 	if !ok {
 		r.whole = string(r.key.Value)
 	}
@@ -85,11 +85,10 @@ func normalize(v any) any {
 	return v
 }
 
-// normalize is like the function [normalize], but charges the work to the filter's time budget. One expression can parse the same long
-// number many times.
+// normalize is like the function [normalize], but counts the element as a step.
 func (r *run) normalize(v any) any {
-	if n, ok := v.(json.Number); ok {
-		r.spend(int64(len(n)) / 16)
+	if !r.advance(stepsOf(v)) {
+		return nil
 	}
 	return normalize(v)
 }

@@ -4,9 +4,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
-
-	"github.com/concord-kv/concord/kv"
 )
 
 // TestBytes compares the estimated memory of filters with their real memory.
@@ -35,33 +32,4 @@ func TestBytes(t *testing.T) {
 		}
 		runtime.KeepAlive(filters)
 	}
-}
-
-// TestLargeValuesWait checks that the filters of a set do not decode many large values at the same time.
-func TestLargeValuesWait(t *testing.T) {
-	var s Set
-	f, err := s.compile("a == 1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	synctest.Test(t, func(t *testing.T) {
-		s.decoding.TryAcquire(maxJSON) // as during another evaluation
-		matched := make(chan bool, 2)
-		for _, spaces := range []int{0, smallJSON} {
-			go func() {
-				match, _ := f.Match(&kv.KeyValue{Value: []byte(`{"a":1}` + strings.Repeat(" ", spaces))})
-				matched <- match
-			}()
-		}
-		synctest.Wait()
-		if len(matched) != 1 {
-			t.Errorf("%d evaluations have ended, want only that of the small value", len(matched))
-		}
-		s.decoding.Release(maxJSON)
-		for range 2 {
-			if !<-matched {
-				t.Error("a value does not match")
-			}
-		}
-	})
 }

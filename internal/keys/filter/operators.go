@@ -13,15 +13,15 @@ type operator func(r *run, a, b any) any
 var operators = map[string]operator{
 	"==": func(r *run, a, b any) any { return equal(r, a, b) },
 	"!=": func(r *run, a, b any) any { return !equal(r, a, b) },
-	"<":  func(r *run, a, b any) any { order, ok := compare(r, a, b); return ok && order < 0 },
-	"<=": func(r *run, a, b any) any { order, ok := compare(r, a, b); return ok && order <= 0 },
-	">":  func(r *run, a, b any) any { order, ok := compare(r, a, b); return ok && order > 0 },
-	">=": func(r *run, a, b any) any { order, ok := compare(r, a, b); return ok && order >= 0 },
+	"<":  func(_ *run, a, b any) any { order, ok := compare(a, b); return ok && order < 0 },
+	"<=": func(_ *run, a, b any) any { order, ok := compare(a, b); return ok && order <= 0 },
+	">":  func(_ *run, a, b any) any { order, ok := compare(a, b); return ok && order > 0 },
+	">=": func(_ *run, a, b any) any { order, ok := compare(a, b); return ok && order >= 0 },
 	"in": func(r *run, a, b any) any {
 		if fields, ok := b.(map[string]any); ok {
 			name, _ := a.(string)
 			_, exists := fields[name]
-			return r.spend(int64(len(name))/64) && exists
+			return exists
 		}
 		_, isList := b.([]any)
 		return isList && contains(r, b, a)
@@ -32,10 +32,10 @@ var operators = map[string]operator{
 }
 
 func onTexts(f func(string, string) bool) operator {
-	return func(r *run, a, b any) any {
+	return func(_ *run, a, b any) any {
 		x, ok1 := a.(string)
 		y, ok2 := b.(string)
-		return ok1 && ok2 && r.spend(int64(len(y))/64) && f(x, y)
+		return ok1 && ok2 && f(x, y)
 	}
 }
 
@@ -46,22 +46,22 @@ func (c *compiler) binary(n *ast.BinaryNode) (term, error) {
 	case "matches":
 		return c.matches(n)
 	}
-	t, cost, err := c.nodes(n.Left, n.Right)
+	t, err := c.nodes(n.Left, n.Right)
 	if err != nil {
 		return term{}, err
 	}
 	a, b := t[0], t[1]
 	if f, ok := operators[n.Operator]; ok {
 		err := checkOperands(n, a.kind, b.kind)
-		return term{eval: func(r *run) any { return f(r, a.eval(r), b.eval(r)) }, kind: boolKind, cost: cost}, err
+		return term{eval: func(r *run) any { return f(r, r.eval(a), r.eval(b)) }, kind: boolKind}, err
 	}
 	switch n.Operator {
 	case "??":
-		return term{cost: cost, eval: func(r *run) any {
-			if v := a.eval(r); v != nil {
+		return term{eval: func(r *run) any {
+			if v := r.eval(a); v != nil {
 				return v
 			}
-			return b.eval(r)
+			return r.eval(b)
 		}}, nil
 	case "+", "-", "*", "/", "%":
 		for i, side := range []ast.Node{n.Left, n.Right} {
@@ -69,7 +69,7 @@ func (c *compiler) binary(n *ast.BinaryNode) (term, error) {
 				return term{}, nodeError{side, fmt.Sprintf("the operator %s requires numbers", n.Operator)}
 			}
 		}
-		return term{eval: func(r *run) any { return arithmetic(n.Operator, a.eval(r), b.eval(r)) }, kind: numberKind, cost: cost}, nil
+		return term{eval: func(r *run) any { return arithmetic(n.Operator, r.eval(a), r.eval(b)) }, kind: numberKind}, nil
 	}
 	return term{}, nodeError{n, fmt.Sprintf("the operator %s is not supported in filters", n.Operator)}
 }
@@ -112,10 +112,10 @@ func (c *compiler) logical(n *ast.BinaryNode) (term, error) {
 	}
 	b, err := c.condition(n.Right)
 	stop := n.Operator == "||" || n.Operator == "or" // if a has this value, it is the result, and b is not evaluated
-	return term{kind: boolKind, cost: a.cost + b.cost + 1, eval: func(r *run) any {
-		if (a.eval(r) == true) == stop {
+	return term{kind: boolKind, eval: func(r *run) any {
+		if (r.eval(a) == true) == stop {
 			return stop
 		}
-		return b.eval(r) == true
+		return r.eval(b) == true
 	}}, err
 }

@@ -30,8 +30,7 @@ const (
 
 var errLargePatterns = errors.New("the regular expressions are too large together; use fewer of them, or fewer repetitions")
 
-// matches compiles the operator "matches". The cost of a search is the length of the text
-// multiplied by the number of instructions of the regular expression.
+// matches compiles the operator "matches".
 func (c *compiler) matches(n *ast.BinaryNode) (term, error) {
 	text, err := c.node(n.Left)
 	if err != nil {
@@ -45,10 +44,35 @@ func (c *compiler) matches(n *ast.BinaryNode) (term, error) {
 	if err != nil {
 		return term{}, nodeError{n.Right, err.Error()}
 	}
-	return term{kind: boolKind, cost: text.cost + 1, eval: func(r *run) any {
-		s, ok := text.eval(r).(string)
-		return ok && r.spend(1+int64(len(s))*int64(instructions)) && re.MatchString(s)
+	return term{kind: boolKind, eval: func(r *run) any {
+		s, ok := r.eval(text).(string)
+		return ok && r.search(re, instructions, s)
 	}}, nil
+}
+
+// maxDirectSearch is the largest product of text length and instructions for which a search runs
+// without interruption. Package regexp executes each instruction at most once per character.
+const maxDirectSearch = 1 << 18
+
+// search reports whether text contains a match of re. Each character is a step.
+func (r *run) search(re *regexp.Regexp, instructions int, text string) bool {
+	if len(text) <= maxDirectSearch/instructions {
+		return r.advance(len(text)) && re.MatchString(text) // much faster than a reader
+	}
+	return re.MatchReader(timedText{text: strings.NewReader(text), meter: &r.meter})
+}
+
+// timedText is a text that ends when the evaluation exceeds a limit.
+type timedText struct {
+	text  *strings.Reader
+	meter *meter
+}
+
+func (t timedText) ReadRune() (r rune, size int, err error) {
+	if !t.meter.advance(1) {
+		return 0, 0, t.meter.err
+	}
+	return t.text.ReadRune()
 }
 
 // pattern compiles a regular expression. Before it parses or compiles the expression, it checks the estimated cost of that work. The limits

@@ -2,37 +2,45 @@ package filter
 
 import (
 	"context"
+	"errors"
 	"hash/maphash"
+	"net"
 	"runtime"
 	"sync"
 	"weak"
-
-	"golang.org/x/sync/semaphore"
 
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
-// Set lets watches with the same expression share one [Filter], so that each change is evaluated only once. The zero value is an empty
+// Set lets watches with the same expression share its results, so that each change is evaluated only once. The zero value is an empty
 // set. A Set is safe for concurrent use.
 type Set struct {
 	mu      sync.Mutex
-	filters map[string]weak.Pointer[Filter]
-	// This semaphore limits the memory for decoding JSON values. Together, the watch filters of a Set decode at most maxJSON bytes at a
-	// time.
-	decoding *semaphore.Weighted
+	filters map[string]weak.Pointer[program]
+	turns   *turns
 }
 
 // CompileFor compiles the filter for a request that reads or watches the given ranges. Compiling is
 // costly, so it first checks that the store lets the caller of ctx read them. Of a range, it uses
-// only Key, End and Level.
-func (s *Set) CompileFor(ctx context.Context, store pager.Reader, expression string, ranges ...kv.Range) (*Filter, error) {
+// only Key, End and Level. The network address from identifies a caller without a name.
+func (s *Set) CompileFor(ctx context.Context, store pager.Reader, from, expression string, ranges ...kv.Range) (*Filter, error) {
 	for _, r := range ranges {
 		if err := checkReadable(ctx, store, r); err != nil {
 			return nil, err
 		}
 	}
-	return s.compile(expression)
+	return s.compile(ctx, callerName(ctx, from), expression)
+}
+
+func callerName(ctx context.Context, from string) string {
+	if c := kv.CallerOf(ctx); c != nil && c.User != "" {
+		return "user " + c.User
+	}
+	if host, _, err := net.SplitHostPort(from); err == nil {
+		return host
+	}
+	return from
 }
 
 // checkReadable reads the first key of r from the local data. It repeats a refused read at the
@@ -47,35 +55,50 @@ func checkReadable(ctx context.Context, store pager.Reader, r kv.Range) error {
 	return err
 }
 
-// compile is like [Compile], but returns the same filter for an expression while it is in use.
-func (s *Set) compile(expression string) (*Filter, error) {
-	s.mu.Lock()
-	f := s.share(expression)
-	s.mu.Unlock()
-	if f != nil {
+// compile is like [Compile], but reuses the program of an expression while it is in use.
+func (s *Set) compile(ctx context.Context, caller, expression string) (*Filter, error) {
+	f := s.newFilter(caller, expression)
+	if f.program != nil {
 		return f, nil
 	}
-	f, err := Compile(expression) // without the mutex, so that a slow expression delays no other caller
+	err := f.turns.run(ctx, caller, compileSize, func() error {
+		compiled, err := Compile(expression)
+		if err == nil {
+			f.program = s.add(compiled.program)
+		}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
+	return f, nil
+}
+
+// newFilter returns a filter whose program is nil unless the expression is in use.
+func (s *Set) newFilter(caller, expression string) *Filter {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if other := s.share(expression); other != nil {
-		return other, nil
-	}
 	if s.filters == nil {
-		s.filters, s.decoding = map[string]weak.Pointer[Filter]{}, semaphore.NewWeighted(maxJSON)
+		s.filters, s.turns = map[string]weak.Pointer[program]{}, newTurns()
 	}
-	f.decoding = s.decoding
-	s.filters[expression] = weak.Make(f)
-	runtime.AddCleanup(f, s.remove, expression)
-	return f, nil
+	return &Filter{program: s.share(expression), turns: s.turns, caller: caller}
+}
+
+// add returns p, or an equal program that was added meanwhile.
+func (s *Set) add(p *program) *program {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if other := s.share(p.source); other != nil {
+		return other
+	}
+	s.filters[p.source] = weak.Make(p)
+	runtime.AddCleanup(p, s.remove, p.source)
+	return p
 }
 
 // share looks up the filter for an expression, enables its cache of results, and returns it. It returns nil if no such filter is in use.
 // The caller holds s.mu.
-func (s *Set) share(expression string) *Filter {
+func (s *Set) share(expression string) *program {
 	f := s.filters[expression].Value()
 	if f != nil && f.results.Load() == nil {
 		f.results.Store(&results{seed: maphash.MakeSeed()})
@@ -102,25 +125,36 @@ type result struct {
 	mu       sync.Mutex // also held during the evaluation, so that other watches wait for the result
 	revision kv.Revision
 	key      string
-	match    bool
+	outcome  outcome
+}
+
+// outcome is the result of an evaluation for a watch.
+type outcome struct{ match, timedOut bool }
+
+func outcomeOf(match bool, err error) outcome {
+	return outcome{match: match, timedOut: errors.Is(err, errTimeLimit)}
 }
 
 // matchShared is like [Filter.MatchContext], but uses a cached result for the same key and revision.
-func (f *Filter) matchShared(ctx context.Context, k *kv.KeyValue) bool {
+func (f *Filter) matchShared(ctx context.Context, k *kv.KeyValue) (out outcome) {
 	all := f.results.Load()
 	if all == nil {
-		match, _ := f.MatchContext(ctx, k)
-		return match
+		return outcomeOf(f.MatchContext(ctx, k))
 	}
 	r := &all.slots[(maphash.Bytes(all.seed, k.Key)+uint64(k.ModRevision))%uint64(len(all.slots))]
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.revision != k.ModRevision || r.key != string(k.Key) {
-		match, err := f.MatchContext(ctx, k)
-		if err != nil && ctx.Err() != nil { // the result is not valid for other watches
-			return false
+	// The only error is that of ctx, which the caller checks.
+	_, _ = f.schedule(ctx, k, func(hasTurn bool) (bool, error) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.revision != k.ModRevision || r.key != string(k.Key) {
+			match, err := f.evaluate(k, nil, hasTurn)
+			if errors.Is(err, errNeedsTurn) {
+				return false, err
+			}
+			r.outcome, r.revision, r.key = outcomeOf(match, err), k.ModRevision, string(k.Key)
 		}
-		r.match, r.revision, r.key = match, k.ModRevision, string(k.Key)
-	}
-	return r.match
+		out = r.outcome
+		return out.match, nil
+	})
+	return out
 }

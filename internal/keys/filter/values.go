@@ -11,10 +11,10 @@ import (
 const exactFloat = 1 << 53
 
 // compare returns the order of a and b. ok is false unless both are numbers or both are texts.
-func compare(r *run, a, b any) (order int, ok bool) {
+func compare(a, b any) (order int, ok bool) {
 	if x, isText := a.(string); isText {
 		y, isText := b.(string)
-		return strings.Compare(x, y), isText && r.spend(int64(min(len(x), len(y)))/64)
+		return strings.Compare(x, y), isText
 	}
 	switch x := a.(type) {
 	case int64:
@@ -66,6 +66,9 @@ func toBig(v any) *big.Float {
 
 func equal(r *run, a, b any) bool {
 	a, b = r.normalize(a), r.normalize(b)
+	if r.err != nil {
+		return false
+	}
 	switch x := a.(type) {
 	case nil:
 		return b == nil
@@ -77,7 +80,7 @@ func equal(r *run, a, b any) bool {
 			return false
 		}
 		for i := range x {
-			if !r.spend(1) || !equal(r, x[i], y[i]) {
+			if !equal(r, x[i], y[i]) {
 				return false
 			}
 		}
@@ -89,13 +92,13 @@ func equal(r *run, a, b any) bool {
 		}
 		for name, v := range x { // the order does not affect the result
 			w, ok := y[name]
-			if !r.spend(1) || !ok || !equal(r, v, w) {
+			if !r.advance(stepsOf(name)) || !ok || !equal(r, v, w) {
 				return false
 			}
 		}
 		return true
 	}
-	order, ok := compare(r, a, b)
+	order, ok := compare(a, b)
 	return ok && order == 0
 }
 
@@ -105,10 +108,10 @@ func contains(r *run, a, b any) bool {
 	switch x := a.(type) {
 	case string:
 		y, ok := b.(string)
-		return ok && r.spend(int64(len(x))/16) && strings.Contains(x, y)
+		return ok && containsText(r, x, y)
 	case []any:
 		for _, element := range x {
-			if !r.spend(1) {
+			if r.err != nil {
 				return false
 			}
 			if equal(r, element, b) {
@@ -119,12 +122,29 @@ func contains(r *run, a, b any) bool {
 	return false
 }
 
+// containsText is like [strings.Contains], which in the worst case compares the whole part at each
+// position. It searches in sections, so that the time limit can end the search.
+func containsText(r *run, text, part string) bool {
+	const positions = 1024
+	for len(text) > positions+len(part) {
+		section := text[:positions+len(part)]
+		if strings.Contains(section, part) {
+			return true
+		}
+		if !r.advance(stepsOf(section)) {
+			return false
+		}
+		text = text[positions:]
+	}
+	return strings.Contains(text, part)
+}
+
 // member returns a field of a JSON object or an element of a list, or nil if there is none. A
 // negative index counts from the end of the list.
 func member(r *run, v, property any) any {
 	switch x := v.(type) {
 	case map[string]any:
-		if name, ok := property.(string); ok && r.spend(int64(len(name))/64) {
+		if name, ok := property.(string); ok {
 			return r.normalize(x[name])
 		}
 	case []any:

@@ -58,19 +58,23 @@ func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.E
 // The argument "earlier" is the key's previous event in the same transaction, or nil.
 func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
 	prev := ev.Prev
-	var before, compacted bool
-	if earlier != nil {
+	// If it is unknown whether the key has matched, the client may have it, and must see it leave.
+	var before, unknown bool
+	switch {
+	case earlier != nil:
 		// ev.Prev is outdated here: it shows the key as it was before the whole transaction.
 		prev, before = &earlier.KV, earlier.Match != kv.MatchLeave
-	} else {
-		compacted = prev == nil && (ev.Type == kv.DeleteEvent || ev.KV.Version > 1)
-		before = prev != nil && s.match(ctx, prev)
+	case prev != nil:
+		previous := s.evaluate(ctx, prev)
+		before, unknown = previous.match, previous.timedOut
+	default:
+		unknown = ev.Type == kv.DeleteEvent || ev.KV.Version > 1 // the previous state is compacted
 	}
-	after := ev.Type == kv.PutEvent && s.match(ctx, &ev.KV)
+	after := ev.Type == kv.PutEvent && s.evaluate(ctx, &ev.KV).match
 	switch {
 	case after && !before:
 		return kv.MatchEnter
-	case !after && (before || compacted):
+	case !after && (before || unknown):
 		return kv.MatchLeave
 	case !after, s.Changed && bytes.Equal(ev.KV.Value, prev.Value):
 		return 0
@@ -78,6 +82,9 @@ func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
 	return kv.MatchChange
 }
 
-func (s Selection) match(ctx context.Context, k *kv.KeyValue) bool {
-	return s.Where == nil || s.Where.matchShared(ctx, k)
+func (s Selection) evaluate(ctx context.Context, k *kv.KeyValue) outcome {
+	if s.Where == nil {
+		return outcome{match: true}
+	}
+	return s.Where.matchShared(ctx, k)
 }

@@ -194,30 +194,30 @@ func TestFindWithLargeValues(t *testing.T) {
 
 func TestSetEvaluatesEachVersionOnce(t *testing.T) {
 	var set Set
-	first, err := set.compile("up")
+	first, err := set.compile(t.Context(), "", "up")
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := set.compile("up")
-	if err != nil || first != second {
+	second, err := set.compile(t.Context(), "", "up")
+	if err != nil || first.program != second.program {
 		t.Fatalf("the second filter is %p (%v), want %p", second, err, first)
 	}
 	k := kv.KeyValue{Key: []byte("a"), Value: []byte(`{"up":true}`), ModRevision: 7}
 	var running sync.WaitGroup
 	for range 8 {
 		running.Go(func() {
-			if !first.matchShared(t.Context(), &k) {
+			if !first.matchShared(t.Context(), &k).match {
 				t.Error("the key does not match")
 			}
 		})
 	}
 	running.Wait()
 	k.Value = nil // a second evaluation would return false
-	if !second.matchShared(t.Context(), &k) {
+	if !second.matchShared(t.Context(), &k).match {
 		t.Error("the filter evaluated the same version again")
 	}
 	k.ModRevision = 8
-	if second.matchShared(t.Context(), &k) {
+	if second.matchShared(t.Context(), &k).match {
 		t.Error("the filter returned the result of another version")
 	}
 }
@@ -225,11 +225,11 @@ func TestSetEvaluatesEachVersionOnce(t *testing.T) {
 func TestSetRemovesUnusedFilters(t *testing.T) {
 	var set Set
 	for i := range 10 {
-		if _, err := set.compile(fmt.Sprintf("a == %d", i)); err != nil {
+		if _, err := set.compile(t.Context(), "", fmt.Sprintf("a == %d", i)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	used, err := set.compile("b")
+	used, err := set.compile(t.Context(), "", "b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -254,9 +254,9 @@ func BenchmarkMatch(b *testing.B) {
 // BenchmarkSharedWatches measures the selection of one event for 1,000 watches.
 func BenchmarkSharedWatches(b *testing.B) {
 	var set Set
-	first, _ := set.compile(`role == "web" && weight > 0`)
-	second, _ := set.compile(`role == "web" && weight > 0`)
-	if first != second {
+	first, _ := set.compile(b.Context(), "", `role == "web" && weight > 0`)
+	second, _ := set.compile(b.Context(), "", `role == "web" && weight > 0`)
+	if first.program != second.program {
 		b.Fatal("the watches do not share the filter")
 	}
 	value := []byte(`{"role":"web","weight":3,"addr":"10.0.0.1:80","zone":"eu-1"}`)

@@ -68,7 +68,7 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 		err := kv.Errorf(kv.InvalidArgument, "the parameters \"hide-internal\" and \"delimiter\" cannot be combined")
 		return kv.WithNextStep(err, "set one of them")
 	case l.where != "":
-		f, err := a.filters.CompileFor(l.ctx, l.store, l.where, l.Rest)
+		f, err := a.filters.CompileFor(l.ctx, l.store, r.RemoteAddr, l.where, l.Rest)
 		if err != nil {
 			return err
 		}

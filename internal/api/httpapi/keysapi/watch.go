@@ -100,7 +100,7 @@ func (a *api) watchFilter(r *httpapi.Request, ranges []keyRange) (*filter.Filter
 	for i, x := range ranges {
 		reads[i] = kv.Range{Key: x.key, End: x.end}
 	}
-	return a.filters.CompileFor(r.Context(), r.Store, r.Params.Text("where"), reads...)
+	return a.filters.CompileFor(r.Context(), r.Store, r.RemoteAddr, r.Params.Text("where"), reads...)
 }
 
 func (ws *watch) eventID(rev kv.Revision) string {
