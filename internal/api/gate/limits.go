@@ -9,7 +9,8 @@ import (
 // methods are safe for concurrent use.
 type CallerLimits interface {
 	// StartLogin is called before a password is checked. It may delay or reject the
-	// login. The gate then calls done with the result: true if the password was right.
+	// login. The gate then calls done exactly once, with false if the password was wrong.
+	// Other logins can wait for that call.
 	StartLogin(ctx context.Context, from Origin, user string) (done func(right bool), err error)
 	// AddWatch is called before a watch starts. The API calls remove when the watch has
 	// ended.

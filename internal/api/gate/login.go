@@ -30,13 +30,8 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 		l, err := g.Exchange(ctx, password, "")
 		return l.Token, l.Header, err
 	}
-	done, err := g.cfg.CallerLimits.StartLogin(ctx, from, user)
-	if err != nil {
-		return "", h, err
-	}
 	for {
-		rev, err := g.auth.CheckPassword(ctx, user, password)
-		done(!errors.Is(err, kv.ErrAuthFailed))
+		rev, err := g.checkPassword(ctx, from, user, password)
 		if errors.Is(err, kv.ErrAuthFailed) {
 			return "", h, kv.ErrAuthFailed // without details, which could reveal that the user exists
 		}
@@ -49,6 +44,16 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 			return token, h, err
 		}
 	}
+}
+
+// checkPassword checks a password within the limits on attempts.
+func (g *Gate) checkPassword(ctx context.Context, from Origin, user, password string) (authRevision uint64, err error) {
+	done, err := g.cfg.CallerLimits.StartLogin(ctx, from, user)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { done(!errors.Is(err, kv.ErrAuthFailed)) }()
+	return g.auth.CheckPassword(ctx, user, password)
 }
 
 // isJWTLogin reports whether the password of a login should be treated as a JWT from an OpenID Connect issuer. The format alone is

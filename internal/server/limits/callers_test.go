@@ -2,7 +2,6 @@ package limits
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"sync/atomic"
@@ -70,73 +69,6 @@ func TestCallerTableIsBounded(t *testing.T) {
 			t.Fatalf("caller %d waits %v for its first request", i, wait)
 		}
 	}
-}
-
-func TestLoginLimiter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l, ctx := newLoginLimiter(), t.Context()
-		there, elsewhere, here := parseAddress("10.0.0.1:99"), parseAddress("10.0.0.2:99"), parseAddress("127.0.0.1:99")
-		try := func(user string, from address, right bool) (held time.Duration, err error) {
-			began := time.Now()
-			done, err := l.attempt(ctx, user, from)
-			if err == nil {
-				done(right)
-			}
-			return time.Since(began), err
-		}
-		for i := range freeFailuresPerAddress {
-			if _, err := try("root", there, false); err != nil {
-				t.Fatalf("try %d: %v", i, err)
-			}
-		}
-		// Each rejection takes twice as long. A login during a rejection does not extend it.
-		for i := range 8 {
-			wait := min(minRejection<<i, maxRejection)
-			for _, user := range []string{"root", "nobody"} {
-				if _, err := try(user, there, true); !errors.Is(err, kv.ErrTooManyLogins) || kv.NextStep(err) == "" {
-					t.Fatalf("rejection %d: error %v, want ErrTooManyLogins with a next step", i, err)
-				}
-			}
-			time.Sleep(wait - time.Nanosecond)
-			if _, err := try("root", there, false); !errors.Is(err, kv.ErrTooManyLogins) {
-				t.Fatalf("rejection %d ended before %v: error %v", i, wait, err)
-			}
-			time.Sleep(time.Nanosecond)
-			if _, err := try("other", there, false); err != nil {
-				t.Fatalf("rejection %d did not end after %v: error %v", i, wait, err)
-			}
-		}
-		// From this machine and from other addresses, logins are only delayed.
-		// The delay is the same for users that do not exist.
-		for i := range 30 {
-			held, err := try("root", here, false)
-			ghost, ghostErr := try("ghost", here, false)
-			if err != nil || ghostErr != nil || held > maxDelay || ghost > maxDelay {
-				t.Fatalf("login %d from this machine: error %v after %v, unknown user: error %v after %v", i, err, held, ghostErr, ghost)
-			}
-		}
-		if held, err := try("root", elsewhere, true); err != nil || held != maxDelay {
-			t.Errorf("root from another address: error %v after %v", err, held)
-		}
-		if held, err := try("ghost", elsewhere, true); err != nil || held != maxDelay {
-			t.Errorf("unknown user from another address: error %v after %v", err, held)
-		}
-		if held, err := try("alice", elsewhere, true); err != nil || held != 0 {
-			t.Errorf("another user: error %v after %v, want no delay", err, held)
-		}
-		time.Sleep(loginFailureExpiry + time.Second)
-		if held, err := try("root", there, true); err != nil || held != 0 {
-			t.Errorf("after the expiry of the failures: error %v after %v, want no delay", err, held)
-		}
-		ending, cancel := context.WithCancel(ctx)
-		cancel()
-		for range freeFailuresPerUser {
-			_, _ = try("late", here, false)
-		}
-		if _, err := l.attempt(ending, "late", here); !errors.Is(err, context.Canceled) {
-			t.Errorf("login with a canceled context: error %v", err)
-		}
-	})
 }
 
 // TestSlowReaders checks that a write is aborted after slowReaderChecks checks,

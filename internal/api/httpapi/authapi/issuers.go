@@ -133,13 +133,18 @@ func (a *api) startBrowserLogin(ctx context.Context, r *wire.BrowserLoginStart) 
 	return wire.BrowserLogin{URL: address, State: state, Attempt: wire.LoginAttempt(attempt)}, err
 }
 
-func (a *api) finishBrowserLogin(w http.ResponseWriter, r *httpapi.Request, end *wire.BrowserLoginEnd) error {
+// attemptBrowserLogin checks the response of an issuer within the limits on attempts.
+func (a *api) attemptBrowserLogin(r *httpapi.Request, end *wire.BrowserLoginEnd) (_ oidc.Login, err error) {
 	done, err := a.Admit(r)
 	if err != nil {
-		return err
+		return oidc.Login{}, err
 	}
-	l, err := a.OIDC.Finish(r.Context(), oidc.Attempt(end.Attempt), end.Query)
-	done(!errors.Is(err, kv.ErrLoginRefused))
+	defer func() { done(!errors.Is(err, kv.ErrLoginRefused)) }()
+	return a.OIDC.Finish(r.Context(), oidc.Attempt(end.Attempt), end.Query)
+}
+
+func (a *api) finishBrowserLogin(w http.ResponseWriter, r *httpapi.Request, end *wire.BrowserLoginEnd) error {
+	l, err := a.attemptBrowserLogin(r, end)
 	if err != nil {
 		return err
 	}
