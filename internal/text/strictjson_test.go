@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/concord-kv/concord/internal/text/strictjson"
+	"github.com/concord-kv/concord/test/harness/cost"
 )
 
 func decode(r *strictjson.Reader) (any, error) {
@@ -42,7 +43,10 @@ func FuzzJSONReader(f *testing.F) {
 	} {
 		f.Add(seed)
 	}
+	f.Add(strings.Repeat(`{"a":[`, 40) + strings.Repeat("]}", 40))
+	f.Add("[" + strings.Repeat(`{"\u0061":5e-324},`, 10_000) + "0]")
 	f.Fuzz(func(t *testing.T, input string) {
+		defer cost.Linear(len(input)).Start(t)()
 		text := []byte(input)
 		err := strictjson.Check(text)
 		if (err == nil) != jsontext.Value(input).IsValid() || string(text) != input {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/harness/cost"
 )
 
 func TestDecodeJSON(t *testing.T) {
@@ -49,7 +50,10 @@ func FuzzJSONText(f *testing.F) {
 	for _, seed := range []string{`1`, `"\\"`, `[1 ,[],{"a":{"a":null}},"\""]`, `{"":[true],"b":-1e3}`, strings.Repeat("[", 20_000)} {
 		f.Add(seed)
 	}
+	f.Add(strings.Repeat(`{"a":[`, 4000) + strings.Repeat("]}", 4000))
+	f.Add("[" + strings.Repeat(`{"\u0061":5e-324},`, 10_000) + "0]")
 	f.Fuzz(func(t *testing.T, body string) {
+		defer cost.Linear(len(body)).Start(t)()
 		text, err := JSONText([]byte(body))
 		if err == nil && !json.Valid(text) {
 			t.Errorf("%q was accepted as %q", body, text)

@@ -3,6 +3,7 @@ package keyschema
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"math/big"
 	"regexp"
@@ -86,13 +87,13 @@ func (c *compiler) assertion(n *node, v *value) {
 	case "enum":
 		add("", "one of %s", c.enum(v, c.list(v)))
 	case "minimum":
-		add("number", "at least %s", c.library(v, &jsonschema.Schema{Minimum: new(c.number(v))}))
+		add("number", "at least %s", c.bound(v, func(n, bound float64) bool { return n >= bound }))
 	case "maximum":
-		add("number", "at most %s", c.library(v, &jsonschema.Schema{Maximum: new(c.number(v))}))
+		add("number", "at most %s", c.bound(v, func(n, bound float64) bool { return n <= bound }))
 	case "exclusiveMinimum":
-		add("number", "more than %s", c.library(v, &jsonschema.Schema{ExclusiveMinimum: new(c.number(v))}))
+		add("number", "more than %s", c.bound(v, func(n, bound float64) bool { return n > bound }))
 	case "exclusiveMaximum":
-		add("number", "less than %s", c.library(v, &jsonschema.Schema{ExclusiveMaximum: new(c.number(v))}))
+		add("number", "less than %s", c.bound(v, func(n, bound float64) bool { return n < bound }))
 	case "multipleOf":
 		c.expect(c.number(v) > 0, v, "a number above 0")
 		add("number", "a multiple of %s", multipleOf(v))
@@ -146,21 +147,31 @@ func currentKeyword(v *value) string {
 	return v.name
 }
 
+// assertionSteps is the cost of compiling an assertion.
+const assertionSteps = 30
+
+// bound returns the check for a keyword such as "minimum". Both numbers are rounded to a float64.
+// The library would convert them to fractions, which is slow for large exponents.
+func (c *compiler) bound(keyword *value, within func(n, bound float64) bool) func(*budget, *value) bool {
+	c.spend(assertionSteps)
+	bound, cost := c.number(keyword), keyword.cost
+	return func(b *budget, v *value) bool {
+		n, _ := v.number()
+		return b.spend(2*(cost+v.cost)) && within(n, bound)
+	}
+}
+
 // library returns a function that validates a value against a single keyword with the JSON Schema library. The function drops the library's
 // error messages, because they contain the value.
 func (c *compiler) library(keyword *value, schema *jsonschema.Schema) func(*budget, *value) bool {
-	c.spend(30)
+	c.spend(assertionSteps)
 	resolved, err := schema.Resolve(nil)
 	if err != nil {
 		c.fail(keyword, "%v", err)
 	}
 	cost := keyword.cost
 	return func(b *budget, v *value) bool {
-		data := v.data
-		if n, ok := v.number(); ok && schema.Enum == nil {
-			data = n // round the number to a float64, like the bound in the schema
-		}
-		return b.spend(2*(cost+v.cost)) && resolved.Validate(data) == nil
+		return b.spend(2*(cost+v.cost)) && resolved.Validate(v.data) == nil
 	}
 }
 
@@ -169,13 +180,35 @@ func (c *compiler) enum(keyword *value, members []*value) func(*budget, *value) 
 	for _, member := range members {
 		data, hasMap = append(data, member.data), hasMap || member.jsonType() == "object"
 	}
-	accepts := c.library(keyword, &jsonschema.Schema{Enum: data})
+	c.spend(assertionSteps)
+	cost := keyword.cost
 	return func(b *budget, v *value) bool {
 		if !v.hasData() {
 			return hasMap
 		}
-		return accepts(b, v)
+		return b.spend(2*(cost+v.cost)) && slices.ContainsFunc(data, func(member any) bool { return equalData(member, v.data) })
 	}
+}
+
+// equalData compares two JSON values. Numbers are compared exactly, whatever their types are.
+func equalData(a, b any) bool {
+	switch a := a.(type) {
+	case []any:
+		b, ok := b.([]any)
+		return ok && slices.EqualFunc(a, b, equalData)
+	case map[string]any:
+		b, ok := b.(map[string]any)
+		return ok && maps.EqualFunc(a, b, equalData)
+	}
+	return asInteger(a) == asInteger(b)
+}
+
+// asInteger converts a float64 to an int64 if that is exact, and returns other data unchanged.
+func asInteger(data any) any {
+	if n, ok := data.(float64); ok && n == math.Trunc(n) && -1<<63 <= n && n < 1<<63 {
+		return int64(n)
+	}
+	return data
 }
 
 // multipleOf returns the check for the keyword "multipleOf". It uses decimal arithmetic, because in the library's binary floating point,
@@ -185,7 +218,8 @@ func multipleOf(keyword *value) func(*budget, *value) bool {
 	return func(b *budget, v *value) bool {
 		x, _ := new(big.Rat).SetString(fmt.Sprint(v.data))
 		y, _ := new(big.Rat).SetString(divisor)
-		return b.spend(10) && x.Quo(x, y).IsInt()
+		bits := x.Num().BitLen() + x.Denom().BitLen() + y.Num().BitLen() + y.Denom().BitLen()
+		return b.spend(max(10, bits/16)) && x.Quo(x, y).IsInt()
 	}
 }
 

@@ -9,6 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/google/jsonschema-go/jsonschema"
+
+	"github.com/concord-kv/concord/test/harness/cost"
 )
 
 func mustCompile(t testing.TB, document string) *Schema {
@@ -217,6 +222,7 @@ func FuzzCheck(f *testing.F) {
 	f.Add(example, "db/port", "80")
 	f.Add(`{"required":["a"],"additionalProperties":{"$ref":"#"},"items":[{"multipleOf":2}]}`, "a//b", `[1,{"a":null}]`)
 	f.Fuzz(func(t *testing.T, document, name, text string) {
+		defer cost.Limit{Time: 10 * time.Second, Bytes: 8 << 30}.Start(t)()
 		s, err := Compile([]byte(document))
 		if err != nil {
 			return
@@ -229,4 +235,39 @@ func FuzzCheck(f *testing.F) {
 			t.Errorf("CheckPut: %v, CheckAll: %v", one, all)
 		}
 	})
+}
+
+// FuzzCost measures the work of a member for one put.
+func FuzzCost(f *testing.F) {
+	list := func(element string, n int) string { return "[" + strings.Repeat(element+",", n-1) + element + "]" }
+	forItems := func(rule string, n int) string {
+		return `{"properties":{"a":{"type":"array","items":{"allOf":` + list(rule, n) + `}}}}`
+	}
+	f.Add(forItems(`{"multipleOf":5e-324}`, 500), list("1e308", 500))
+	f.Add(forItems(`{"minimum":5e-324}`, 500), list("1e308", 500))
+	f.Add(forItems(`{"enum":[`+strings.Repeat("5e-324,", 300)+`1e308]}`, 1), list("1e308", 1000))
+	f.Add(forItems(`true`, 1), list("5e-324", 5000))
+	f.Add(forItems(`{"pattern":"(a?){500}$"}`, 3), list(`"`+strings.Repeat("a", 500)+`"`, 2))
+	f.Add(`{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]},"properties":{"a":{"type":"array","$ref":"#"}}}`, strings.Repeat("[", 60)+strings.Repeat("]", 60))
+	f.Fuzz(func(t *testing.T, document, text string) {
+		defer cost.Limit{Time: 2 * time.Second, Bytes: 256 << 20}.Start(t)()
+		if s, err := Compile([]byte(document)); err == nil {
+			s.CheckPut("a", []byte(text))
+		}
+	})
+}
+
+func TestEqualDataAgreesWithTheLibrary(t *testing.T) {
+	all, err := (&budget{maxSteps}).parse(`[null, true, "1", 1, 1.0, 1.5, 0, -0.0, 9007199254740993, 9007199254740992.0, 9223372036854775807,
+		9223372036854775808, -9223372036854775808, -9223372036854775808.0, [], {}, [1], [1.0], [[1]], {"a":1}, {"a":1e0}, {"a":null}, {"b":null}]`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range all.children {
+		for _, b := range all.children {
+			if got, want := equalData(a.data, b.data), jsonschema.Equal(a.data, b.data); got != want {
+				t.Errorf("%#v and %#v: got %v, want %v", a.data, b.data, got, want)
+			}
+		}
+	}
 }

@@ -74,6 +74,9 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	if err != nil {
 		return nil, errors.New(strings.TrimPrefix(err.Error(), "template: "))
 	}
+	for _, t := range parsed.Templates() {
+		makeInterruptible(t.Root)
+	}
 	return &Template{
 		parsed: parsed, usesName: strings.Contains(text, ".Name"),
 		ChangedLineEnds: text != saved,

@@ -28,9 +28,8 @@ func textFunctions() template.FuncMap {
 		"trim":       func(characters, text string) string { return strings.Trim(text, characters) },
 		"trimPrefix": func(prefix, text string) string { return strings.TrimPrefix(text, prefix) },
 		"trimSuffix": func(suffix, text string) string { return strings.TrimSuffix(text, suffix) },
-		"replaceAll": func(from, to, text string) string { return strings.ReplaceAll(text, from, to) },
-		"join":       func(separator string, parts []string) string { return strings.Join(parts, separator) },
-		"split":      split, "splitToMap": splitToMap, "indent": indent,
+		"replaceAll": replaceAll, "join": join,
+		"split": split, "splitToMap": splitToMap, "indent": indent,
 		"regexMatch": regexp.MatchString, "regexReplaceAll": regexReplaceAll,
 		"hostPort":  hostPort,
 		"md5sum":    func(text string) string { return fmt.Sprintf("%x", md5.Sum([]byte(text))) },
@@ -103,10 +102,33 @@ func indent(spaces int, text string) (string, error) {
 	return b.String(), nil
 }
 
+func replaceAll(from, to, text string) (string, error) {
+	if len(to) > maxOutputBytes/max(1, strings.Count(text, from)) {
+		return "", errLargeOutput
+	}
+	return strings.ReplaceAll(text, from, to), nil
+}
+
+func join(separator string, parts []string) (string, error) {
+	if len(separator) > maxOutputBytes/max(1, len(parts)-1) {
+		return "", errLargeOutput
+	}
+	return strings.Join(parts, separator), nil
+}
+
 func regexReplaceAll(pattern, replacement, text string) (string, error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
 		return "", err
+	}
+	// Each $ inserts at most the whole match.
+	size, references := int64(0), int64(strings.Count(replacement, "$"))
+	re.ReplaceAllStringFunc(text, func(match string) string {
+		size += int64(len(replacement)) + references*int64(len(match))
+		return ""
+	})
+	if size > maxOutputBytes {
+		return "", errLargeOutput
 	}
 	return re.ReplaceAllString(text, replacement), nil
 }

@@ -2,6 +2,7 @@
 package cost
 
 import (
+	"flag"
 	"runtime/metrics"
 	"testing"
 	"time"
@@ -29,6 +30,9 @@ func Linear(inputBytes int) Limit {
 //
 //	defer cost.Linear(len(input)).Start(t)()
 func (l Limit) Start(t testing.TB) (check func()) {
+	if flag.Lookup("test.fuzzworker").Value.String() == "true" {
+		l.Time *= 3 // for the counters of coverage
+	}
 	before, clock := allocated(), cputime.Start()
 	return func() {
 		t.Helper()

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/concord-kv/concord/test/harness/cost"
 )
 
 // TestMergeJSON contains the examples of RFC 7396, appendix A, and values whose text must not change.
@@ -45,7 +47,11 @@ func FuzzMergeJSON(f *testing.F) {
 	f.Add(`{"a":{"b":"c"}}`, `{"a":{"b":"d","c":null}}`)
 	f.Add(`{"a":1,"a":2}`, `{"a":null,"a":[{}]}`)
 	f.Add(`5`, `{"\ud800":{"":{}}}`)
+	deep := strings.Repeat(`{"a":`, maxDepth-1) + "[" + strings.Repeat("0,", 5000) + "0]" + strings.Repeat("}", maxDepth-1)
+	f.Add(deep, deep)
+	f.Add(`{}`, "{"+strings.Repeat(`"a":{"b":1},`, 10_000)+`"a":{}}`)
 	f.Fuzz(func(t *testing.T, target, patch string) {
+		defer cost.Linear(len(target) + len(patch)).Start(t)()
 		if !json.Valid([]byte(target)) || !json.Valid([]byte(patch)) {
 			return
 		}
