@@ -73,7 +73,7 @@ const awaitContinue = "Expect: 100-continue"
 
 func letters(n int) string { return strings.Repeat("a", n) }
 
-// numbered returns the elements of a JSON list. Their format receives the numbers from first to last.
+// numbered returns the elements of a JSON list. Their format gets the numbers from first to last.
 func numbered(format string, first, last int) string {
 	var elements []string
 	for i := first; i <= last; i++ {

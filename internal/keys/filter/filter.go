@@ -95,26 +95,34 @@ func (f *Filter) MatchContext(ctx context.Context, k *kv.KeyValue) (bool, error)
 
 // match is like MatchContext. If seen is not nil, match adds the JSON field names of k's value to seen.
 func (f *Filter) match(ctx context.Context, k *kv.KeyValue, seen *seenFields) (bool, error) {
-	return f.schedule(ctx, k, func(hasTurn bool) (bool, error) { return f.evaluate(k, seen, hasTurn) })
+	out, err := f.schedule(ctx, k, func(hasTurn bool) (outcome, error) { return f.evaluate(k, seen, hasTurn) })
+	return out.match, err
+}
+
+// outcome is the result of an evaluation.
+type outcome struct {
+	match bool
+	// uncertain means that the time limit may give another evaluation of the value another result.
+	uncertain bool
 }
 
 // schedule calls evaluate, and repeats the call in a turn if it needs one. Beginning again costs at
 // most one lap, and lets an evaluation wait without holding memory or a lock.
-func (f *Filter) schedule(ctx context.Context, k *kv.KeyValue, evaluate func(hasTurn bool) (bool, error)) (bool, error) {
+func (f *Filter) schedule(ctx context.Context, k *kv.KeyValue, evaluate func(hasTurn bool) (outcome, error)) (outcome, error) {
 	if err := ctx.Err(); err != nil {
-		return false, err
+		return outcome{}, err
 	}
 	if f.turns == nil {
 		return evaluate(true)
 	}
-	match, err := evaluate(false)
+	out, err := evaluate(false)
 	if errors.Is(err, errNeedsTurn) {
 		err = f.turns.run(ctx, f.caller, f.inputSize(k), func() (err error) {
-			match, err = evaluate(true)
+			out, err = evaluate(true)
 			return err
 		})
 	}
-	return match, err
+	return out, err
 }
 
 // inputSize returns the number of bytes that an evaluation for k may decode or copy.
@@ -125,22 +133,23 @@ func (f *Filter) inputSize(k *kv.KeyValue) int {
 	return len(k.Value)
 }
 
-func (f *Filter) evaluate(k *kv.KeyValue, seen *seenFields, hasTurn bool) (bool, error) {
+func (f *Filter) evaluate(k *kv.KeyValue, seen *seenFields, hasTurn bool) (outcome, error) {
 	if !hasTurn && f.inputSize(k) > smallJSON {
-		return false, errNeedsTurn
+		return outcome{}, errNeedsTurn
 	}
 	r := run{key: k, filter: f, meter: meter{hasTurn: hasTurn}}
 	defer r.close()
 	if len(f.fields) > 0 {
 		if err := r.readObject(); err != nil {
-			return false, err
+			return outcome{}, err
 		}
 		if seen != nil {
 			seen.add(f.fields, r.object.raw)
 		}
 	}
-	result := r.eval(f.condition)
-	return result == true, r.err
+	match := r.eval(f.condition) == true
+	slowMatch := match && r.used > certainTime
+	return outcome{match: match, uncertain: slowMatch || errors.Is(r.err, errTimeLimit)}, r.err
 }
 
 // run is the evaluation of a filter for one key.

@@ -6,7 +6,8 @@ import (
 	"strconv"
 )
 
-// object caches those fields of a JSON object that the filter expression uses. Its slices have the order of [program.fields].
+// object caches those fields of a JSON object that the filter expression uses. Its slices
+// have the order of [program.fields].
 type object struct {
 	raw     map[string]json.RawMessage
 	values  []any

@@ -12,16 +12,18 @@ import (
 const (
 	// maxTime limits the CPU time of the evaluation for one key, without the decoding of its value.
 	maxTime = 100 * time.Millisecond
+	// An evaluation within certainTime is assumed never to reach maxTime if it is repeated.
+	certainTime = maxTime / 4
 	// maxConverted limits the bytes of text that functions such as upper copy for one key.
 	maxConverted = 2 << 20
 
 	// A lap is the work between two readings of the clock. A step is one operand, operator or
-	// element, or bytesPerStep of a text. Steps decide only when the clock is read. Most evaluations
-	// end in their first lap, and never read it.
+	// element, or bytesPerStep of a text. Steps decide only when the clock is read. Most
+	// evaluations end in their first lap, and never read it.
 	stepsPerLap  = 256
 	bytesPerStep = 64
-	// maxLap is the most that one lap counts. The clock also includes work for the garbage collector,
-	// and can include a pause of a virtual machine. One such event must not change a result.
+	// maxLap is the most that one lap counts. The clock also includes work for the garbage
+	// collector, or a pause of a virtual machine. One such event must not change a result.
 	maxLap = maxTime / 5
 )
 

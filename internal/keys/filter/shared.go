@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Set lets watches with the same expression share its results, so that each change is evaluated only once. The zero value is an empty
-// set. A Set is safe for concurrent use.
+// Set lets watches with the same expression share its results, so that each change is evaluated
+// only once. The zero value is an empty set. A Set is safe for concurrent use.
 type Set struct {
 	mu      sync.Mutex
 	filters map[string]weak.Pointer[program]
@@ -128,33 +128,27 @@ type result struct {
 	outcome  outcome
 }
 
-// outcome is the result of an evaluation for a watch.
-type outcome struct{ match, timedOut bool }
-
-func outcomeOf(match bool, err error) outcome {
-	return outcome{match: match, timedOut: errors.Is(err, errTimeLimit)}
+// matchShared is like [Filter.MatchContext], but uses a cached result for the same key and revision.
+// After an error, the key does not match. The caller checks whether ctx has ended.
+func (f *Filter) matchShared(ctx context.Context, k *kv.KeyValue) outcome {
+	out, _ := f.schedule(ctx, k, func(hasTurn bool) (outcome, error) { return f.evaluateOnce(k, hasTurn) })
+	return out
 }
 
-// matchShared is like [Filter.MatchContext], but uses a cached result for the same key and revision.
-func (f *Filter) matchShared(ctx context.Context, k *kv.KeyValue) (out outcome) {
+func (f *Filter) evaluateOnce(k *kv.KeyValue, hasTurn bool) (outcome, error) {
 	all := f.results.Load()
 	if all == nil {
-		return outcomeOf(f.MatchContext(ctx, k))
+		return f.evaluate(k, nil, hasTurn)
 	}
 	r := &all.slots[(maphash.Bytes(all.seed, k.Key)+uint64(k.ModRevision))%uint64(len(all.slots))]
-	// The only error is that of ctx, which the caller checks.
-	_, _ = f.schedule(ctx, k, func(hasTurn bool) (bool, error) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if r.revision != k.ModRevision || r.key != string(k.Key) {
-			match, err := f.evaluate(k, nil, hasTurn)
-			if errors.Is(err, errNeedsTurn) {
-				return false, err
-			}
-			r.outcome, r.revision, r.key = outcomeOf(match, err), k.ModRevision, string(k.Key)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.revision != k.ModRevision || r.key != string(k.Key) {
+		out, err := f.evaluate(k, nil, hasTurn)
+		if errors.Is(err, errNeedsTurn) {
+			return out, err
 		}
-		out = r.outcome
-		return out.match, nil
-	})
-	return out
+		r.outcome, r.revision, r.key = out, k.ModRevision, string(k.Key)
+	}
+	return r.outcome, nil
 }

@@ -111,3 +111,14 @@ func TestKeyLeavesAfterTimeLimit(t *testing.T) {
 		t.Errorf("got %d events, want one with which the key leaves", len(got))
 	}
 }
+
+// An earlier evaluation of the same value may have been slower, so the client may lack the key.
+func TestKeyEntersAgainNearTimeLimit(t *testing.T) {
+	for used, enters := range map[time.Duration]int{certainTime: 0, certainTime + 1: 1} {
+		f := &Filter{program: &program{condition: term{eval: func(r *run) any { r.used = used; return true }}}}
+		got := Selection{Where: f, Changed: true}.Select([]kv.Event{{Type: kv.PutEvent, KV: *keyOfSize(10), Prev: keyOfSize(10)}})
+		if len(got) != enters || enters > 0 && got[0].Match != kv.MatchEnter {
+			t.Errorf("after %v: got the events %v, want %d with which the key enters", used, got, enters)
+		}
+	}
+}

@@ -58,7 +58,7 @@ func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.E
 // The argument "earlier" is the key's previous event in the same transaction, or nil.
 func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
 	prev := ev.Prev
-	// If it is unknown whether the key has matched, the client may have it, and must see it leave.
+	// If it is unknown whether the client has the key, each event is an enter or a leave.
 	var before, unknown bool
 	switch {
 	case earlier != nil:
@@ -66,13 +66,13 @@ func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
 		prev, before = &earlier.KV, earlier.Match != kv.MatchLeave
 	case prev != nil:
 		previous := s.evaluate(ctx, prev)
-		before, unknown = previous.match, previous.timedOut
+		before, unknown = previous.match, previous.uncertain
 	default:
 		unknown = ev.Type == kv.DeleteEvent || ev.KV.Version > 1 // the previous state is compacted
 	}
 	after := ev.Type == kv.PutEvent && s.evaluate(ctx, &ev.KV).match
 	switch {
-	case after && !before:
+	case after && (!before || unknown):
 		return kv.MatchEnter
 	case !after && (before || unknown):
 		return kv.MatchLeave

@@ -14,8 +14,7 @@ const (
 	tableWays   = 8
 )
 
-// callerEntry is the state of one caller in a callerTable. The meaning of its fields depends on whether a [rateLimiter] or a
-// [loginLimiter] uses the table; see those types.
+// callerEntry is the state of one caller in a callerTable. [rateLimiter] describes its fields.
 type callerEntry struct {
 	key   uint64
 	value int64

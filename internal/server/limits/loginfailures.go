@@ -16,12 +16,12 @@ const (
 	freeFailuresPerAddress = 10
 	minRejection           = time.Second
 	maxRejection           = time.Minute
-	// namesPerAddress is the number of names whose failures an address counts separately, so that an
-	// outdated password affects only its user. All further names count as one name, which limits
+	// namesPerAddress is the number of names whose failures an address counts separately, so that
+	// an outdated password affects only its user. All further names count as one name, which limits
 	// guessing across names.
 	namesPerAddress = 8
-	// freeFailuresPerUser is the number of failures of one name at all addresses, after which its
-	// logins are delayed. The time doubles with each further failure.
+	// freeFailuresPerUser is the number of failures of one name at one address, after which its
+	// logins are delayed there. The time doubles with each further failure.
 	freeFailuresPerUser = 5
 	minDelay            = 50 * time.Millisecond
 	maxDelay            = 2 * time.Second

@@ -2,6 +2,7 @@ package limits
 
 import (
 	"context"
+	"hash/maphash"
 	"sync"
 	"time"
 
@@ -22,18 +23,24 @@ const (
 //
 // Addresses of this machine can be delayed, but are never rejected.
 type loginLimiter struct {
-	epoch time.Time
-	// users contains the failures of each name: the last time in "value", and the count in "extra".
-	users   *callerTable
+	epoch   time.Time
+	seed    maphash.Seed // for the hashes of names
 	delayed chan struct{}
 
 	mu      sync.Mutex
-	sources map[address]*loginSource
+	sources map[sourceKey]*loginSource
+}
+
+// sourceKey separates the browser logins of an address from its logins with a password, so that an
+// issuer that hangs delays no password.
+type sourceKey struct {
+	address
+	browser bool
 }
 
 // loginSource is an address with current attempts or with failures.
 type loginSource struct {
-	from address
+	from sourceKey
 	// first is held by the attempt that runs next. That attempt waits for a signal in ended.
 	first, ended chan struct{}
 
@@ -45,23 +52,22 @@ type loginSource struct {
 
 func newLoginLimiter() *loginLimiter {
 	return &loginLimiter{
-		epoch: time.Now(), users: newCallerTable(), delayed: make(chan struct{}, maxDelayedLogins), sources: map[address]*loginSource{},
+		epoch: time.Now(), seed: maphash.MakeSeed(), delayed: make(chan struct{}, maxDelayedLogins), sources: map[sourceKey]*loginSource{},
 	}
 }
 
 func (l *loginLimiter) now() time.Duration { return time.Since(l.epoch) }
 
 // attempt admits, delays or rejects a login. If the login is admitted, the caller must check the
-// password, and call done exactly once with the result.
+// password, and call done exactly once with the result. user is empty for a browser login.
 func (l *loginLimiter) attempt(ctx context.Context, user string, from address) (done func(right bool), err error) {
-	name := l.users.key('u', user)
-	s, failed := l.enter(from, name)
+	name := maphash.String(l.seed, user)
+	s, failed := l.enter(sourceKey{address: from, browser: user == ""}, name)
 	if !from.isLocal() {
 		err = failed.rejection(l.now())
 	}
-	// Without the second condition, failures elsewhere would lock out clients with a short timeout.
-	if err == nil && failed.count > 0 {
-		err = l.delay(ctx, name)
+	if err == nil {
+		err = l.delay(ctx, failed)
 	}
 	if err == nil {
 		err = l.start(ctx, s, name)
@@ -76,8 +82,8 @@ func (l *loginLimiter) attempt(ctx context.Context, user string, from address) (
 	}, nil
 }
 
-// enter returns the state of an address, which stays in use until leave, and its failures of a name.
-func (l *loginLimiter) enter(from address, name uint64) (*loginSource, failures) {
+// enter returns the state of an address, which is in use until leave, and its failures of a name.
+func (l *loginLimiter) enter(from sourceKey, name uint64) (*loginSource, failures) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.sources[from]
@@ -122,11 +128,9 @@ func (l *loginLimiter) leave(s *loginSource) {
 	}
 }
 
-// delay waits for a time that depends on the failures of a name at all addresses.
-func (l *loginLimiter) delay(ctx context.Context, name uint64) error {
-	entry, lock := l.users.lock(name)
-	failed := failuresIn(entry).at(l.now())
-	lock.Unlock()
+// delay slows down a name that has failed at this address. Failures at other addresses must not
+// count, or anybody could lock out the clients of a name that have a short timeout.
+func (l *loginLimiter) delay(ctx context.Context, failed failures) error {
 	select {
 	case l.delayed <- struct{}{}:
 		retry.Sleep(ctx, failed.penalty(freeFailuresPerUser, minDelay, maxDelay))
@@ -134,10 +138,6 @@ func (l *loginLimiter) delay(ctx context.Context, name uint64) error {
 	default: // too many logins are delayed already
 	}
 	return ctx.Err()
-}
-
-func failuresIn(e *callerEntry) failures {
-	return failures{count: e.extra, last: time.Duration(e.value)}
 }
 
 // start waits until an attempt may run or is rejected. The attempts of an address start in order.
@@ -181,19 +181,10 @@ func (l *loginLimiter) finish(s *loginSource, name uint64, right bool) {
 	defer l.mu.Unlock()
 	if !right {
 		s.failures.add(name, l.now())
-		l.addUserFailure(name)
 	}
 	s.running--
 	select {
 	case s.ended <- struct{}{}:
 	default: // a signal is pending
 	}
-}
-
-func (l *loginLimiter) addUserFailure(name uint64) {
-	entry, lock := l.users.lock(name)
-	defer lock.Unlock()
-	failed := failuresIn(entry)
-	failed.add(l.now())
-	entry.extra, entry.value = failed.count, int64(failed.last)
 }

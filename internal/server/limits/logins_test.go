@@ -82,6 +82,25 @@ func TestOutdatedPasswordsLockOutNobodyElse(t *testing.T) {
 	})
 }
 
+func TestFailuresElsewhereAndHungIssuersDelayNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoginLimiter()
+		_ = tryLogin(t.Context(), l, "ann", "10.0.0.1", false)
+		for range freeFailuresPerAddress {
+			_ = tryLogin(t.Context(), l, "ann", "10.0.0.2", false)
+			done, err := l.attempt(t.Context(), "", parseAddress("10.0.0.1"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer done(true)
+		}
+		began := time.Now()
+		if err := tryLogin(t.Context(), l, "ann", "10.0.0.1", true); err != nil || time.Since(began) != hashTime {
+			t.Errorf("got %v after %v, want no penalty", err, time.Since(began))
+		}
+	})
+}
+
 func TestAbandonedLoginsHoldNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoginLimiter()
