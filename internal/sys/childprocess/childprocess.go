@@ -80,7 +80,8 @@ type Status struct {
 // the user resumes this process, Run resumes the program.
 //
 // When ctx ends, Run sends SIGTERM and then SIGKILL to the program and its descendants, and returns after
-// they have ended. After a normal exit, descendants outside the process group, such as daemons, continue.
+// they have ended. Without [Options.Deadline], the descendants outside the process group receive
+// SIGTERM only after the group has ended. After a normal exit, they continue, as daemons must.
 //
 // If the user asks the program to stop, for example with SIGTERM, its whole process group has as much time as it
 // needs: the program is often only a script that has started a server. The other descendants end afterwards. Run

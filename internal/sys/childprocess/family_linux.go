@@ -44,7 +44,8 @@ func (f *family) members() ([]processInfo, bool) {
 	all, ok := listProcesses()
 	self := os.Getpid()
 	members := withDescendants(all, func(p processInfo) bool {
-		return p.group == f.group || f.unrelated != nil && p.parent == self && !f.unrelated[p.group] || p.hasVariable(f.marker)
+		adopted := f.unrelated != nil && p.parent == self && !f.unrelated[p.group]
+		return p.group == f.group || adopted || f.known[p.id] == p.started || p.hasVariable(f.marker)
 	})
 	// Omit zombie processes that are not our own children, because in many containers nobody ever reaps them.
 	//
@@ -54,6 +55,16 @@ func (f *family) members() ([]processInfo, bool) {
 		// Ignore daemons of other users. This process has no permission to kill them, so it would wait forever for their exit.
 		return p.zombie && p.parent != self || p.group != f.group && syscall.Kill(p.id, 0) != nil
 	}), ok
+}
+
+// startTimes returns the current members in the form of f.known.
+func (f *family) startTimes() map[int]string {
+	times := map[int]string{}
+	members, _ := f.members()
+	for _, p := range members {
+		times[p.id] = p.started
+	}
+	return times
 }
 
 // others returns the descendants of the child process that have left its process group.
@@ -94,6 +105,7 @@ func (f *family) hidesSuspension() bool {
 
 type processInfo struct {
 	id, parent, group int
+	started           string // in clock ticks since the boot; never empty
 	zombie, suspended bool
 	handlesTTIN       bool // the process ignores or catches SIGTTIN
 }
@@ -120,7 +132,7 @@ func readProcess(pid string) (p processInfo, ok bool) {
 		return p, false
 	}
 	stat, err := os.ReadFile("/proc/" + pid + "/stat")
-	const state, parent, group, threads, ignored, caught = 0, 1, 2, 17, 30, 31 // the fields after the name
+	const state, parent, group, threads, started, ignored, caught = 0, 1, 2, 17, 19, 30, 31 // the fields after the name
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if err != nil || len(fields) <= caught {
 		return p, false // the process has ended
@@ -130,7 +142,7 @@ func readProcess(pid string) (p processInfo, ok bool) {
 		return n
 	}
 	return processInfo{
-		id: id, parent: number(parent), group: number(group),
+		id: id, parent: number(parent), group: number(group), started: fields[started],
 		zombie:      strings.ContainsAny(fields[state], "ZX") && number(threads) <= 1, // the state is that of the first thread
 		suspended:   fields[state] == "T",
 		handlesTTIN: (number(ignored)|number(caught))&(1<<(syscall.SIGTTIN-1)) != 0,

@@ -2,6 +2,7 @@ package childprocess_test
 
 import (
 	"bufio"
+	"context"
 	"io"
 	"os"
 	"os/exec"
@@ -9,7 +10,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 	"github.com/concord-kv/concord/test/harness/need"
 )
@@ -295,4 +298,25 @@ func TestSuspensionWithoutShell(t *testing.T) {
 	r.readPID()
 	r.signal(syscall.SIGTSTP)
 	r.awaitExit(7)
+}
+
+// TestContextEndsOrphan checks that a descendant in another group receives SIGTERM after the end of
+// its parent, although this process does not adopt it.
+func TestContextEndsOrphan(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	r := newRunner(t, "")
+	cmd := exec.Command("sh", "-c", `setsid sh -c "$SLEEPER" & wait`)
+	cmd.Env, cmd.Stdout = r.Env, r.Stdout
+	done := make(chan error, 1)
+	go func() {
+		_, err := childprocess.Run(ctx, cmd, childprocess.Options{Grace: time.Hour})
+		done <- err
+	}()
+	orphan := r.readPID()
+	cancel()
+	processtest.AwaitEnd(t, orphan)
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
 }

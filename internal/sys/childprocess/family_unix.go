@@ -20,6 +20,9 @@ type family struct {
 	// unrelated contains the process groups that are known not to descend from the started program. Children of this process in any
 	// other group are taken to be orphans adopted from the program. If the map is nil, no child is taken to be such an orphan.
 	unrelated map[int]bool
+	// known maps the IDs of descendants to their start times, which reveal the reuse of an ID.
+	// These processes stay in the family after their parents have ended.
+	known map[int]string
 }
 
 // signalGroup sends s to all processes of the group. An error means that the group has ended.

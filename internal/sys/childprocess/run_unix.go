@@ -62,6 +62,8 @@ type process struct {
 	finishingSince time.Time
 	// stoppingSince is when the user first asked the program to end, or zero.
 	stoppingSince time.Time
+	// sparesOthers is true while Run terminates only the process group. The other descendants follow.
+	sparesOthers bool
 	// killed is true if Run has sent SIGKILL to a process that was still running.
 	killed bool
 	// halted is true if the child process was suspended, and this process has not resumed it yet.
@@ -202,7 +204,7 @@ func (p *process) wait(ctx context.Context) {
 			p.extendGuard()
 		case <-canceled:
 			canceled = nil
-			p.terminate()
+			p.cancel()
 		case <-p.kill:
 			p.killed = p.killed || !p.allEnded()
 			p.signalAll(syscall.SIGKILL)
@@ -282,7 +284,7 @@ func (p *process) setEnded(status syscall.WaitStatus) {
 	case p.stopping():
 		p.terminateGroup() // the group may take as long as it needs
 	case failed && p.CleanAfterFailure:
-		p.terminate()
+		p.cancel()
 	}
 }
 
@@ -307,7 +309,10 @@ const lastSignal = 31
 func (p *process) finished(ctx context.Context) bool {
 	p.collect(ctx)
 	if ctx.Err() != nil {
-		p.terminate()
+		p.cancel()
+	}
+	if p.sparesOthers && p.groupEnded() {
+		p.terminateOthers()
 	}
 	signaled := p.status.Code > 128 && p.status.Code <= 128+lastSignal
 	awaitsSignal := signaled && !p.stopping() && time.Since(p.endedAt) < signalWait
@@ -344,9 +349,24 @@ func (p *process) report(write func()) {
 	})
 }
 
-// terminate sends SIGTERM to the program and its descendants, and starts the timer after which they receive SIGKILL. Further calls have no
-// effect.
+// cancel ends the program although the user has not asked for that. The process group goes first,
+// so that a supervisor can stop its own children in order. A deadline leaves no time for this.
+func (p *process) cancel() {
+	p.beginTermination()
+	if p.Deadline != nil {
+		p.terminateOthers()
+	}
+}
+
+// terminate sends SIGTERM to the program and all its descendants, and later SIGKILL.
 func (p *process) terminate() {
+	p.beginTermination()
+	p.terminateOthers()
+}
+
+// beginTermination sends SIGTERM to the process group, and starts the timer after which all
+// descendants receive SIGKILL. Further calls have no effect.
+func (p *process) beginTermination() {
 	if p.kill != nil {
 		return
 	}
@@ -359,8 +379,18 @@ func (p *process) terminate() {
 		p.signalAll(syscall.SIGKILL)
 		return
 	}
-	others := p.others() // list them before the signal: after a parent has ended, its children may not be found
+	p.known = p.startTimes() // before the signal: after a parent has ended, its children may not be found
+	p.sparesOthers = true
 	p.terminateGroup()
+}
+
+// terminateOthers sends SIGTERM to the descendants that beginTermination has spared, but only once.
+func (p *process) terminateOthers() {
+	if !p.sparesOthers {
+		return
+	}
+	p.sparesOthers = false
+	others := p.others()
 	signalEach(others, syscall.SIGTERM)
 	signalEach(others, syscall.SIGCONT)
 }

@@ -92,6 +92,12 @@ func (p *process) forwardEnd(s syscall.Signal) {
 		p.endRemaining()
 		return
 	}
+	// The first request to stop must not reach a restarting program as a second signal, which would
+	// abort its shutdown.
+	if s == syscall.SIGTERM && p.sparesOthers && !p.stopping() {
+		p.setStopping()
+		return
+	}
 	if s != syscall.SIGHUP { // a program may continue without its terminal
 		p.setStopping()
 	}
@@ -106,6 +112,9 @@ func (p *process) forwardEnd(s syscall.Signal) {
 // endRemaining stops the child's remaining descendants after a signal such as SIGINT.
 func (p *process) endRemaining() {
 	p.setStopping()
+	if p.sparesOthers { // Grace already limits the time
+		return
+	}
 	// Do not escalate to SIGKILL if a signal is repeated quickly. It may be a duplicate: timeout(1) sends each signal twice.
 	if time.Since(p.stoppingSince) < remainingTime {
 		p.terminateGroup() // background processes of a shell script ignore SIGINT
@@ -190,7 +199,7 @@ func (p *process) continueProgram(ctx context.Context) {
 		return
 	}
 	if ctx.Err() != nil {
-		p.terminate()
+		p.cancel()
 	} else if p.foreground && p.terminal.isForeground() {
 		p.terminal.lend(p.group)
 	}
