@@ -184,12 +184,12 @@ var longClients = []longClient{
 var (
 	shortCommands = strings.Split("alarm ,quota ,schema ,apply,auth ,backup ,can,cluster ,compact,del,du,dump,edit,find,get,import ,issuer ,lease grant,"+
 		"lease ls,lease revoke,lease ttl,load,lock break,lock ls,log-level,ls,put,role ,service deregister,service disable,service enable,"+
-		"service forget,service ls,token ,txn,user ,bench,blame,diff,history,login,purge,queue add,queue ls,queue retry,undo,readers,doctor", ",")
+		"service forget,service ls,token ,txn,user ,bench,blame,diff,history,login,purge,queue add,queue ls,queue retry,queue rm,undo,readers,doctor", ",")
 	shortFunctions = strings.Fields(`coord.Barrier.Hold coord.Barrier.Release coord.Counter. coord.FromContext coord.Election.Proclaim
 		coord.Election.Resign coord.Election.Leader coord.Queue.Add coord.Queue.Len coord.Queue.Jobs coord.Queue.Retry coord.Job. coord.Lease.Close coord.List coord.Break
 		coord.Queue.IsEmpty coord.LockInfo.Break coord.Lock.Release config.Update service.Lookup service.List service.Disable service.Enable service.Put
 		service.DryRun service.Deregister service.Registration. history.Blame history.Diff history.Pages history.PlanUndo history.Plan.
-		history.Reader. history.Follower.Next coord.Queue.JobsAfter coord.Queue.FailedJob coord.Queue.Discard coord.Queue.AddWithID
+		history.Reader. history.Follower.Next coord.Queue.JobsAfter coord.Queue.FailedJob coord.Queue.Discard coord.Queue.Remove coord.Queue.AddWithID
 		coord.Proxy. coord.ListQueues coord.CloseIdleLeases service.PutWithLease service.DeregisterWithLease service.ReportCrash service.Forget`)
 )
 

@@ -77,7 +77,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{canRead, []string{
 			"readers in/", "history in/key", "diff in/key --rev 1", "blame in/key", "undo --prefix in/ --rev 1 --dry-run",
 			"get in/key", "get in/ --prefix --consistency eventual", "ls in/", "dump --prefix in/", "run --prefix in/ -- true", "template testdata/rights.tmpl --dry-run", "du in/", "watch in/ --prefix --rev 2 --limit 1", "find in/ --prefix version>0", "wait in/key", "lease ls", "lease ttl 1b59 --keys",
-			"queue ls in/q", "lock ls in/", "lock break in/nothing", "queue retry in/q --all", "elect --watch in/held --limit 1",
+			"queue ls in/q", "lock ls in/", "lock break in/nothing", "queue retry in/q --all", "queue rm in/q nothing", "elect --watch in/held --limit 1",
 		}},
 		{canWrite, []string{"put in/new x", "queue add in/q x", "del in/nothing", "lease keep-alive --once 1b59"}},
 		{canReadWrite, []string{"put in/key x --if-rev 1", "lock in/held --try", "bench put get --prefix in/ --keys 1 --clients 1 --duration 1ms", "queue work in/empty --until-empty -- true", "edit in/edited", "import consul --prefix in/ " + consul, "import etcd --prefix in/ --endpoint " + etcd}},

@@ -35,6 +35,7 @@ var valueCommands = map[string]string{
 	"queue ls":      "concord queue add l - < v > id; concord queue ls l -o json",
 	"queue work":    "concord queue add w - < v > id; concord queue work w --until-empty -- cat",
 	"queue retry":   "concord queue add y - < v > id; concord queue work y --until-empty --max-attempts 1 -- false || true; concord queue retry y --all > n; concord queue ls y -o json",
+	"queue rm":      "for id in a b; do concord queue add m --id $id - < v > id; done; concord queue rm m a > n; concord queue ls m -o json",
 	"history":       "concord history k --limit 1 -o json",
 	"diff":          "concord diff old --rev $((CHANGE - 1)) --to-rev $CHANGE -o json",
 	"undo":          "concord undo $CHANGE --yes > plan; concord get old -o raw",

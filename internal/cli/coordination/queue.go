@@ -26,7 +26,8 @@ func NewQueueCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("queue", "Distribute jobs to workers",
 		"Add jobs to a queue, and run a program for each job. One worker at a time receives a job. If the\n"+
 			"worker fails, a worker receives the job again. Go programs use the same queues with coord.NewQueue.",
-		newQueueAddCommand(std), newQueueWorkCommand(std), newQueueListCommand(std), newQueueRetryCommand(std))
+		newQueueAddCommand(std), newQueueWorkCommand(std), newQueueListCommand(std), newQueueRetryCommand(std),
+		newQueueRemoveCommand(std))
 }
 
 func withQueue(ctx context.Context, env *cmdutil.Env, name string, f func(context.Context, *coord.Queue) error) error {
@@ -253,7 +254,7 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 				"'concord queue ls "+output.ShellQuote(args[0])+" --dead' lists the IDs.")
 		}
 		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
-			jobs, err := failedJobs(ctx, q, args[0], args[1:])
+			jobs, err := selectJobs(ctx, q, args[0], args[1:], checkFailed)
 			if err != nil {
 				return err
 			}
@@ -270,9 +271,18 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// failedJobs returns the jobs with the given IDs, each of which must be in the state [coord.JobDelayed] or [coord.JobDead]. If ids is
-// empty, it returns all jobs in the state JobDead.
-func failedJobs(ctx context.Context, q *coord.Queue, name string, ids []string) (jobs []coord.JobInfo, _ error) {
+func checkFailed(j *coord.JobInfo) error {
+	if j.State == coord.JobDead || j.State == coord.JobDelayed {
+		return nil
+	}
+	return fmt.Errorf("the job %s is %s; nothing was done: %w", output.Printable([]byte(j.ID)), j.State, coord.ErrNotFailed)
+}
+
+// selectJobs returns the jobs with the given IDs, each of which must pass check. If ids is empty,
+// it returns all dead letters.
+func selectJobs(
+	ctx context.Context, q *coord.Queue, name string, ids []string, check func(*coord.JobInfo) error,
+) (jobs []coord.JobInfo, _ error) {
 	found := map[string]bool{}
 	for _, id := range ids {
 		found[id] = false
@@ -282,9 +292,10 @@ func failedJobs(ctx context.Context, q *coord.Queue, name string, ids []string) 
 		switch {
 		case err != nil:
 			return nil, err
-		case named && j.State != coord.JobDead && j.State != coord.JobDelayed:
-			return nil, fmt.Errorf("the job %s is %s; nothing was done: %w", output.Printable([]byte(j.ID)), j.State, coord.ErrNotFailed)
 		case named:
+			if err := check(&j); err != nil {
+				return nil, err
+			}
 			found[j.ID], jobs = true, append(jobs, j)
 		case len(ids) == 0 && j.State == coord.JobDead:
 			jobs = append(jobs, j)
