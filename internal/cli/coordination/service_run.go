@@ -191,6 +191,10 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	// Check whether another process already listens on the service's port. If so, keepRegistered waits before it registers the service.
 	// With --no-port-check, assume that the port is in use.
 	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
+	if portInUse && !s.noPortCheck {
+		s.report("warning: another process already listens at %s, so the instance can be listed before its program is ready; "+
+			"check --port", s.announced)
+	}
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
 		if err != nil {
