@@ -23,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/lastgood"
 	"github.com/concord-kv/concord/internal/config/reload"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -30,8 +31,8 @@ import (
 const runHelp = `Run a program with its configuration from the cluster. The program receives each key that
 starts with the prefix as an environment variable. The name of the variable is the rest of
 the key in upper case, with _ instead of all characters except ASCII letters and digits: with
-the prefix app/, the key app/db/host is the variable DB_HOST. With --files, the command writes
-each key to a file in a directory instead.
+the prefix app/, the key app/db/host is the variable DB_HOST, or DB__HOST with --separator __.
+With --files, the command writes each key to a file in a directory instead.
 
 Repeat --prefix to merge several prefixes. If they contain the same name, the later one wins.
 
@@ -42,11 +43,15 @@ new keys are invalid or fail --check, the program continues with the old values.
 a program that fails after a change returns to its previous values. With --cache, it can also
 start with its last good values, even while the cluster is unavailable.
 
+Use --once for a job that must run to its end: the command then ignores changes. It also never
+restarts a program that has begun to read a pipe or a file as its standard input, or that runs
+below 'concord lock --once-per'; it only logs the change.
+
 With --files and --signal, the files are symbolic links, and the command replaces all of
 them in one atomic step. The link DIR/.current refers to a directory whose files never change.
 
 The command returns the exit code of the program. Additional exit codes:
-  1    the values fail --check at the start
+  1    the values fail --check at the start, or the program was stopped and cannot be restarted
   3    no key starts with the prefix
   5    no member responds, or the cluster has no leader
   126  the program cannot be executed
@@ -59,7 +64,8 @@ type runOptions struct {
 	ready, report           string
 	checkTimeout, settle    time.Duration
 	access                  accessFlags
-	keepNames               bool
+	separator               string
+	keepNames, once         bool
 	randomDelay, grace      time.Duration
 }
 
@@ -80,6 +86,8 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&opts.files, "files", "", "write each key to a file in this directory, which belongs to the command")
 	opts.access.addFlags(flags, "the files of --files", "0600")
 	flags.BoolVar(&opts.keepNames, "keep-names", false, "use the rest of each key as the name of its variable, without changes")
+	flags.StringVar(&opts.separator, "separator", "", "write this instead of each / in the name of a variable, for example __ for .NET")
+	flags.BoolVar(&opts.once, "once", false, "read the keys only at the start, and ignore later changes")
 	flags.StringVar(&opts.signal, "signal", "", "send this signal after a change, for example HUP, and do not restart the program")
 	flags.Var(duration.Flag(&opts.randomDelay, 5*time.Second), "random-delay", "after a change, wait for a random time up to this limit")
 	flags.Var(duration.Flag(&opts.grace, 10*time.Second), "grace", "time from SIGTERM to SIGKILL when the program is restarted")
@@ -112,6 +120,12 @@ func (o *runOptions) check() error {
 		return clierr.Usagef("--settle must not be negative, and --ready requires it")
 	case o.files != "" && o.keepNames:
 		return clierr.Usagef("--files and --keep-names cannot be combined")
+	case o.files != "" && o.separator != "":
+		return clierr.Usagef("--files and --separator cannot be combined")
+	case !configfile.VariableName.MatchString("A" + o.separator):
+		return clierr.Usagef("invalid value %q for --separator: must consist of letters, digits and _", o.separator)
+	case o.once && (o.signal != "" || o.report != ""):
+		return clierr.Usagef("--once ignores changes, so it cannot be combined with --signal or --report")
 	case o.files == "" && o.access != (accessFlags{}):
 		return clierr.Usagef("--mode and --owner require --files")
 	}
@@ -146,12 +160,17 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	if o.files == "" && strings.Contains(o.checkCommand, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
 	}
+	if os.Getenv(envvar.ServiceID) != "" && o.signal == "" && !o.once {
+		fmt.Fprintln(env.Err, "note: the instance of the service stays listed while its program restarts; "+
+			"to drain it first, write 'concord run' before 'concord service run'")
+	}
 	return env.WithClient(ctx, func(ctx context.Context, s *client.Client) (err error) {
 		r := runner{
 			std: env.Streams, runOptions: o, keys: keymirror.NewTracker(s), program: program, reload: signal, signals: make(chan os.Signal, 1),
 			dir: keyfiles.Files{Dir: o.files, Access: access}, noted: map[string]bool{}, profile: env.ProfileVariables(),
 		}
 		defer r.keys.Close()
+		defer r.starts.Close()
 		subject := fmt.Sprintf("the prefixes %q", slices.Sorted(slices.Values(o.prefixes)))
 		if r.cache, err = openCache(env, s, o.cacheFile, subject, o.files); err != nil {
 			return err
@@ -174,7 +193,11 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			}
 			defer release()
 		}
-		defer cmdutil.ReportOutages(ctx, env.Err, s, []byte(o.prefixes[0]))()
+		if o.once {
+			r.loop.Changed = nil
+		} else {
+			defer cmdutil.ReportOutages(ctx, env.Err, s, []byte(o.prefixes[0]))()
+		}
 		return r.run(ctx)
 	})
 }
@@ -188,11 +211,12 @@ type runner struct {
 	keys  *keymirror.Tracker
 	dir   keyfiles.Files
 	cache *lastgood.Cache // nil without --cache
-	// noted contains the keys whose file names needed escaping, and about which the user has already been told.
+	// noted contains the keys about whose file name or variable the user has already been told.
 	noted   map[string]bool
 	program []string
 	reload  os.Signal      // the value of --signal
 	signals chan os.Signal // for the program
+	starts  cmdutil.Restarts
 
 	// entries is the configuration with which the child process runs.
 	entries []configfile.Entry
@@ -249,13 +273,6 @@ func (r *runner) received(entries []configfile.Entry) map[string]string {
 	return values
 }
 
-func (r *runner) nameOf(e configfile.Entry) string {
-	if r.keepNames || r.files != "" {
-		return e.Key
-	}
-	return variableName(e.Key)
-}
-
 // environment converts the configuration entries to a sorted list of environment variables. With --files, it returns no variables, and
 // only checks that each key can be used as a file name.
 func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
@@ -286,6 +303,7 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 		}
 		variables[name] = e
 	}
+	r.noteNames(entries)
 	var env []string
 	values := r.received(entries)
 	for _, name := range slices.Sorted(maps.Keys(values)) {

@@ -27,9 +27,10 @@ const defaultSettle = 3 * time.Second
 // The reasons that this process reports to the cluster when it rejects a configuration change. They are fixed texts, because the actual
 // errors can contain key names and values.
 const (
-	reasonKeys  = "the keys are missing, or cannot be variables or files"
-	reasonCheck = "the values fail --check"
-	reasonFiles = "the files cannot be written"
+	reasonKeys    = "the keys are missing, or cannot be variables or files"
+	reasonCheck   = "the values fail --check"
+	reasonFiles   = "the files cannot be written"
+	reasonRestart = "the program cannot be restarted"
 )
 
 func (r *runner) setLoop(l *reload.Loop) {
@@ -91,16 +92,20 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 		}
 	case err != nil:
 	case r.restarts:
+		if err := r.starts.Check(); err != nil { // the program has read its input while it stopped
+			r.loop.Reject(reasonRestart)
+			return false, clierr.WithHint(fmt.Errorf("the program was stopped after a change, but %w", err), "With --once, it runs to its end.")
+		}
 		if r.settle == 0 {
 			r.previous, r.mayUseCache = entries, false
 		}
 		return true, nil
 	case failure != nil:
-		return true, r.returnToOld(ctx, failure)
+		return true, r.restartWithOld(ctx, failure)
 	case status.Code == 0 && r.loop.Settling() && !r.wasChanged: // a job that has finished
 		failure = r.loop.CheckReady(ctx)
 		if failure != nil {
-			return true, r.returnToOld(ctx, failure)
+			return true, r.restartWithOld(ctx, failure)
 		}
 	case r.loop.Settling():
 		failure = fmt.Errorf("the program has failed with exit code %d", status.Code)
@@ -108,7 +113,7 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 			failure = errors.New("the program has ended just after the change, with exit code 0")
 		}
 		r.loop.Reject(failure.Error())
-		if r.settle > 0 && r.returnToOld(ctx, failure) == nil {
+		if r.settle > 0 && r.restartWithOld(ctx, failure) == nil {
 			return true, nil
 		}
 		r.loop.Reporter.Close(true)
@@ -143,6 +148,7 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	cmd := exec.Command(r.program[0], r.program[1:]...)
 	cmd.Env = slices.Concat(os.Environ(), r.profile, env)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, r.restarts = r.std.In, r.std.Out, r.std.Err, false
+	r.starts.Prepare(cmd)
 	status, err := childprocess.Run(running, cmd, childprocess.Options{
 		Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals, OnStart: func() { follower.Go(follow) },
 		CleanAfterFailure: r.settle > 0,
@@ -150,6 +156,16 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	endWatch()
 	follower.Wait()
 	return status, notReady, err
+}
+
+// restartWithOld is like returnToOld, for a program that has run.
+func (r *runner) restartWithOld(ctx context.Context, cause error) error {
+	if err := r.starts.Check(); err != nil {
+		r.loop.Reject(cause.Error())
+		fmt.Fprintf(r.std.Err, "concord run: the program does not return to an old configuration: %v\n", err)
+		return cause
+	}
+	return r.returnToOld(ctx, cause)
 }
 
 // returnToOld goes back to the old configuration after the child process has failed. The given error is sent to the cluster, so it must
@@ -196,6 +212,9 @@ func (r *runner) update(ctx context.Context) (result reload.Result) {
 	}
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return reject(reasonCheck, err, true)
+	}
+	if err := r.starts.Check(); err != nil && r.signal == "" {
+		return reject(reasonRestart, fmt.Errorf("%w; the keys have changed at revision %d", err, revision), false)
 	}
 	if err := r.prepareFiles(entries, revision); err != nil {
 		return reject(reasonFiles, err, true)

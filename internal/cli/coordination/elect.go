@@ -23,7 +23,8 @@ import (
 const electHelp = `Run a program on one machine at a time. Start the command on several machines. One machine
 becomes the leader of the election NAME and runs the program. The other machines wait. If
 the leader fails or loses its connection to the cluster, the next machine becomes the
-leader. A machine that has lost the leadership stops its program and waits again.
+leader. A machine that has lost the leadership stops its program and waits again. If the
+program has begun to read a pipe or a file as its standard input, the command exits with 4 instead.
 
 When the program ends, the command resigns and returns the exit code of the program.
 See 'concord lock --help' for the environment variables and the exit codes.
@@ -98,6 +99,8 @@ func lead(
 	name string, program []string,
 ) error {
 	what := "election " + output.Printable([]byte(name))
+	var restarts cmdutil.Restarts
+	defer restarts.Close()
 	for {
 		l, err := e.Campaign(ctx, opts.value)
 		if ctx.Err() != nil && err != nil {
@@ -109,10 +112,15 @@ func lead(
 				result := electResult{lockResult{name, l.Key(), int64(l.Token()), l.Lease().ID().String()}, opts.value}
 				return h.untilInterrupted(ctx, result, l.Key())
 			}
-			err = h.run(ctx, program)
+			cmd := h.command(program[0], program[1:]...)
+			restarts.Prepare(cmd)
+			err = h.run(ctx, cmd)
 		}
 		if !errors.Is(err, coord.ErrLost) && !retry.TemporaryOrFull(err) {
 			return err
+		}
+		if reason := restarts.Check(); reason != nil {
+			return fmt.Errorf("%w; the program was stopped, and %s", err, reason.Error())
 		}
 		fmt.Fprintf(env.Err, "%v; trying to become the leader again\n", err)
 		if !retry.Sleep(ctx, campaignPause) {

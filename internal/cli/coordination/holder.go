@@ -60,20 +60,26 @@ type holder struct {
 	quiet   bool   // a skipped run is not reported
 	// notStarted, if not nil, is called before the release of the lock if the program was not started.
 	notStarted func()
+	// succeeded, if not nil, is called before the release if the program has exited with 0 by itself.
+	succeeded func()
 }
 
 // run runs the program, and releases the lock after the whole process group of the program has ended.
 // It returns an error that wraps [coord.ErrLost] if the lock was lost.
-func (h *holder) run(ctx context.Context, program []string) error {
-	status, err := h.runCommand(h.command(program[0], program[1:]...), childprocess.Options{Interrupted: ctx, Reloads: true})
+func (h *holder) run(ctx context.Context, cmd *exec.Cmd) error {
+	status, err := h.runCommand(cmd, childprocess.Options{Interrupted: ctx, Reloads: true})
 	if err != nil && h.notStarted != nil {
 		h.notStarted()
+	}
+	interrupted := ctx.Err() != nil || h.lock.Context().Err() != nil
+	if status.Code == 0 && !interrupted && h.succeeded != nil {
+		h.succeeded()
 	}
 	if lost := h.end(ctx); lost != nil {
 		return lost
 	}
 	coord.CloseIdleLeases(ctx, h.client) // ProgramResult can end the process with a signal
-	return cmdutil.ProgramResult(ctx, h.env.Streams, program[0], status, err)
+	return cmdutil.ProgramResult(ctx, h.env.Streams, cmd.Args[0], status, err)
 }
 
 // runCommand runs cmd, and waits until its whole process group has ended. If the lock is lost first, it terminates the processes.
@@ -86,6 +92,7 @@ func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess
 		fmt.Fprintf(h.env.Err, "%s: %s has ended, but processes that it started are still running; %s until they end\n",
 			h.what, program, cmp.Or(h.kept, "the lock is held"))
 	}
+	h.awaitLoss() // the program must not start with a lease that has just expired
 	defer h.awaitLoss()
 	return childprocess.Run(h.lock.Context(), cmd, o)
 }

@@ -49,7 +49,8 @@ put --with-lock NAME' uses both variables, and writes nothing if the lock is los
 program also receives the connection flags as variables, except for passwords and tokens.
 
 Additional exit codes:
-  4    the lock was not acquired (--try, --wait), or it was lost
+  4    the lock was not acquired (--try, --wait), or it was lost, or 'concord run', 'elect'
+       or 'queue work' repeats a run of --once-per that has not succeeded
   5    no member responds at the start, or the cluster has no leader (--try, --wait)
   126  the program cannot be executed
   127  the program was not found
@@ -161,7 +162,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		if l := h.lock; len(program) == 0 {
 			return h.untilInterrupted(ctx, lockResult{name, l.Key(), int64(l.Token()), l.Lease().ID().String()}, l.Key())
 		}
-		return h.run(ctx, program)
+		return h.run(ctx, h.command(program[0], program[1:]...))
 	})
 }
 

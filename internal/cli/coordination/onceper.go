@@ -11,9 +11,11 @@ import (
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/lockkey"
+	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -39,6 +41,8 @@ type lastRun struct {
 	// than the field Started.
 	Period time.Time `json:"period"`
 	Host   string    `json:"host,omitempty"`
+	// Unfinished is set until the run has succeeded, if an outer command can start it again.
+	Unfinished cmdutil.StartID `json:"unfinished,omitempty"`
 }
 
 // maxEarly limits how much sooner than one full period --once-per allows the next run. It must be at least an hour, because daylight
@@ -111,6 +115,16 @@ func (s oncePerSchedule) store(ctx context.Context, fenced kv.KV, run lastRun) (
 	return s.explain(err)
 }
 
+// markFinished records the success of a run, unless the user has deleted its record.
+func (s oncePerSchedule) markFinished(ctx context.Context, fenced kv.KV, run lastRun) error {
+	stored, _, err := s.isDue(ctx, fenced)
+	if err != nil || !stored.Started.Equal(run.Started) {
+		return err
+	}
+	run.Unfinished = ""
+	return s.store(ctx, fenced, run)
+}
+
 // acquireWhileDue waits for the lock, but gives up once another machine has started the command in this --once-per period.
 func (s oncePerSchedule) acquireWhileDue(
 	ctx context.Context, store kv.Store, acquire func(context.Context) error,
@@ -156,6 +170,12 @@ func (h *holder) runIfDue(
 	if h.lock != nil {
 		err = errors.Join(err, h.end(ctx))
 	}
+	// The outer command would take the exit code 0 for the result of the run that it has interrupted.
+	if err == nil && cmdutil.InheritedStartID().Repeats(last.Unfinished) {
+		err = kv.Errorf(kv.FailedPrecondition, "%s: the program was interrupted or has failed, and --once-per permits no restart", h.what)
+		return clierr.WithHint(err, "'concord del "+output.ShellQuote(plan.key)+"' permits another run. "+
+			"With 'concord run --once', a change of the keys does not interrupt the program.")
+	}
 	if err == nil && !h.quiet {
 		fmt.Fprintf(h.env.Err, "%s: skipped, because %s started the program at %s; the next run is possible at %s\n", h.what,
 			output.OrDash(output.ReplaceUnprintable(last.Host)), last.Started.Local().Format(time.DateTime),
@@ -179,13 +199,26 @@ func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan oncePerSch
 	}
 	run := plan.next(last, time.Now().UTC())
 	run.Host, _ = os.Hostname() // empty if unknown
+	run.Unfinished = cmdutil.InheritedStartID()
+	if run.Unfinished != "" {
+		h.succeeded = func() {
+			limited, cancel := context.WithTimeout(uninterrupted, releaseTimeout)
+			defer cancel()
+			if err := plan.markFinished(limited, fenced, run); err != nil {
+				fmt.Fprintf(h.env.Err, "%s: the success of the program is not recorded: %v\n", h.what, err)
+			}
+		}
+	}
 	if err := plan.store(ctx, fenced, run); err != nil {
-		if retry.Temporary(err) || ctx.Err() != nil { // the outcome is unknown
+		mayBeStored := errors.Is(err, kv.ErrUnavailable) || retry.Temporary(err) || ctx.Err() != nil
+		if mayBeStored {
 			h.notStarted()
 		}
 		return errors.Join(err, h.end(ctx))
 	}
-	return h.run(ctx, program)
+	cmd := h.command(program[0], program[1:]...)
+	cmd.Env = append(cmd.Env, envvar.OncePer+"="+plan.period.String())
+	return h.run(ctx, cmd)
 }
 
 func (s oncePerSchedule) explain(err error) error {

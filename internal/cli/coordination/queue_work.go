@@ -1,6 +1,7 @@
 package coordination
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,7 @@ with its exit code. If the program has not finished its job, the job returns to 
 A systemd unit then needs KillMode=mixed, or systemd itself sends SIGTERM to the program.
 
 Additional exit codes:
+  4    the worker has lost its job while it stopped
   5    no member responds at the start
   126  the program cannot be executed; the job stays in the queue
   127  the program was not found; the job stays in the queue
@@ -188,6 +190,7 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 	h.what, h.kept = "job "+output.Printable([]byte(j.ID)), "the worker keeps the job"
 	cmd := h.command(w.program[0], w.program[1:]...)
 	cmd.Stdin, cmd.Env = input, append(cmd.Env, envvar.JobID+"="+j.ID, envvar.JobAttempt+"="+strconv.FormatInt(j.Attempt, 10))
+	cmd.Env = append(cmd.Env, cmdutil.NewStartID(w.name+"/"+j.ID).Variable())
 	var withheld atomic.Bool // the first signal was not forwarded
 	var signals atomic.Int32
 	o := childprocess.Options{Interrupted: w.stopping, BeforeStop: func() { signals.Add(1); w.stop() }}
@@ -210,6 +213,7 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 			return lost
 		}
 		fmt.Fprintln(w.env.Err, lost)
+		status.Code = cmp.Or(status.Code, clierr.ExitConflict)
 		return w.stopWith(status, nil)
 	case err != nil: // the next job would have the same result
 		return w.stopWith(status, err)

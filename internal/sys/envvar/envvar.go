@@ -46,6 +46,8 @@ var (
 	Lock           = define("CONCORD_LOCK")
 	Fence          = define("CONCORD_FENCE")
 	LockMembers    = define("CONCORD_LOCK_MEMBERS")
+	OncePer        = define("CONCORD_ONCE_PER")
+	StartID        = define("CONCORD_START_ID")
 	JobID          = define("CONCORD_JOB_ID")
 	JobAttempt     = define("CONCORD_JOB_ATTEMPT")
 	Service        = define("CONCORD_SERVICE")

@@ -1,0 +1,342 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/harness/need"
+)
+
+// wrapperArgs contains the commands that users nest. With their long TTLs, only a command itself
+// can remove its keys.
+var wrapperArgs = map[string]string{
+	"run":      "run --prefix NAME.settings/ --random-delay 0 --grace 1h",
+	"lock":     "lock NAME --ttl 1h",
+	"once-per": "lock NAME --ttl 1h --once-per 24h",
+	"elect":    "elect NAME --ttl 1h",
+	"service":  "service run NAME --ttl 1h --address 127.0.0.1 --port PORT --drain 0",
+	"queue":    "queue work NAME --ttl 1h --until-empty --max-attempts 1",
+}
+
+// nestedScript reads its input, and then waits for its exit code. FIRST is its first command.
+const nestedScript = `eval "$FIRST"
+echo "program $$. input $(cat)."
+read code < result
+exit $code
+`
+
+// nesting is a command that runs nestedScript through a second command. Their names in the cluster
+// are the name of the invocation, and that name followed by "-inner".
+type nesting struct {
+	*invocation
+	outer, inner string
+	result       *os.File
+}
+
+// nest prepares two commands. Each is a key of wrapperArgs, optionally followed by flags.
+func (s *signalServer) nest(t *testing.T, outer, inner string, env ...string) *nesting {
+	outer, outerFlags, _ := strings.Cut(outer, " ")
+	inner, innerFlags, _ := strings.Cut(inner, " ")
+	args := fmt.Sprintf("%s %s -- concord --timeout=1m %s %s -- sh job",
+		wrapperArgs[outer], outerFlags, strings.ReplaceAll(wrapperArgs[inner], "NAME", "NAME-inner"), innerFlags)
+	n := &nesting{invocation: s.command(t, args, env...), outer: outer, inner: inner}
+	n.check(os.WriteFile(filepath.Join(n.cmd.Dir, "job"), []byte(nestedScript), 0o600))
+	path := filepath.Join(n.cmd.Dir, "result")
+	n.check(syscall.Mkfifo(path, 0o600))
+	var err error
+	n.result, err = os.OpenFile(path, os.O_RDWR, 0)
+	n.check(err)
+	t.Cleanup(func() { n.result.Close() })
+	for _, name := range n.names("run") {
+		_, err = kv.Put(t.Context(), s.node, name+".settings/key", "old")
+		n.check(err)
+	}
+	for _, name := range n.names("queue") {
+		_, err = coord.NewQueue(s.node, name).Add(t.Context(), []byte("mail"))
+		n.check(err)
+	}
+	return n
+}
+
+// names returns the names of the commands of one kind, the outer one first.
+func (n *nesting) names(kind string) (names []string) {
+	if n.outer == kind {
+		names = append(names, n.name)
+	}
+	if n.inner == kind {
+		names = append(names, n.name+"-inner")
+	}
+	return names
+}
+
+func (n *nesting) begin() {
+	n.t.Helper()
+	n.start()
+	n.awaitStart(1)
+	for _, name := range n.names("service") {
+		n.awaitOutput("service " + name + ": registered")
+	}
+}
+
+func (n *nesting) starts() [][]string { return jobProcess.FindAllStringSubmatch(n.output.Output(), -1) }
+
+// awaitStart waits for a start of the program, which must follow the end of the previous one.
+func (n *nesting) awaitStart(number int) {
+	n.t.Helper()
+	processtest.Await(n.t, fmt.Sprint("start ", number), func() bool { return len(n.starts()) >= number })
+	n.wantEnded(true, n.program)
+	n.program, _ = strconv.Atoi(n.starts()[number-1][2])
+	processtest.KillAtEnd(n.t, n.program)
+	if n.names("queue") != nil {
+		n.awaitOutput(fmt.Sprintf("program %d. input mail.", n.program))
+	}
+}
+
+// change changes the settings of the outermost 'concord run', if there is one.
+func (n *nesting) change() {
+	name := append(n.names("run"), n.name)[0]
+	_, err := kv.Put(n.t.Context(), n.server.node, name+".settings/key", "new")
+	n.check(err)
+}
+
+func (n *nesting) exitWith(code int) {
+	_, err := fmt.Fprintln(n.result, code)
+	n.check(err)
+}
+
+func (n *nesting) listed(name string) bool {
+	found, err := service.Lookup(n.t.Context(), n.server.node, name)
+	n.check(err)
+	return len(found.Instances) > 0
+}
+
+func (n *nesting) jobStates() (states string) {
+	for _, name := range n.names("queue") {
+		for job, err := range coord.NewQueue(n.server.node, name).Jobs(n.t.Context()) {
+			n.check(err)
+			states += string(job.State)
+		}
+	}
+	return states
+}
+
+// wantResult checks the end of the commands, which must leave no lock and no instance.
+func (n *nesting) wantResult(code, starts int, jobs string) {
+	n.t.Helper()
+	n.wantEnd(code)
+	if got := len(n.starts()); got != starts {
+		n.t.Errorf("starts = %d; want %d", got, starts)
+	}
+	if got := n.jobStates(); got != jobs {
+		n.t.Errorf("remaining jobs = %q; want %q", got, jobs)
+	}
+	for _, name := range []string{n.name, n.name + "-inner"} {
+		keys, err := n.server.node.Range(n.t.Context(), kv.Range{Key: []byte(name + "/"), End: kv.Prefix([]byte(name + "/"))})
+		n.check(err)
+		for _, k := range keys.KVs {
+			if k.Lease != 0 {
+				n.t.Errorf("the lock %s remains", k.Key)
+			}
+		}
+		if n.listed(name) {
+			n.t.Errorf("the service %s remains listed", name)
+		}
+	}
+}
+
+// nestingEvents contains the events for each pair of commands, and their results.
+var nestingEvents = map[string]func(*nesting){
+	"change": func(n *nesting) {
+		n.change()
+		starts := 1
+		switch {
+		case n.outer == "queue", n.outer == "once-per":
+			n.awaitOutput("continues with the old configuration: it cannot be restarted")
+		case n.inner == "once-per":
+			n.wantResult(4, 1, "")
+			return
+		default:
+			starts = 2
+			n.awaitStart(2)
+		}
+		n.exitWith(0)
+		n.wantResult(0, starts, "")
+	},
+	"stop": func(n *nesting) {
+		if n.names("run") == nil {
+			n.change() // has no effect
+		}
+		n.signal(syscall.SIGTERM)
+		n.wantResult(143, 1, strings.Repeat("waiting", len(n.names("queue"))))
+	},
+	"crash of the program": func(n *nesting) {
+		n.check(syscall.Kill(n.program, syscall.SIGKILL))
+		if n.names("queue") != nil { // the innermost queue records the failure
+			n.wantResult(0, 1, "dead")
+		} else {
+			n.wantResult(137, 1, "")
+		}
+	},
+	"crash of the outer command": func(n *nesting) {
+		n.signal(syscall.SIGKILL)
+		processtest.AwaitEnd(n.t, n.program)
+		if n.names("queue") != nil && n.jobStates() == "" {
+			n.t.Error("the unfinished job was deleted")
+		}
+	},
+}
+
+// isDistinct is false for a case that would only repeat another one.
+func isDistinct(outer, inner, event string) bool {
+	switch {
+	case event == "crash of the outer command":
+		return outer == "run" // TestProgramSignals kills the other commands
+	case outer == "run" || inner == "run":
+		return true
+	}
+	return event != "change" && outer != "once-per" && inner != "once-per"
+}
+
+func TestWrappersCompose(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t)
+	for outer := range wrapperArgs {
+		for inner := range wrapperArgs {
+			for event, test := range nestingEvents {
+				if !isDistinct(outer, inner, event) {
+					continue
+				}
+				t.Run(outer+"/"+inner+"/"+event, func(t *testing.T) {
+					if event != "change" {
+						need.Long(t)
+					}
+					t.Parallel()
+					n := server.nest(t, outer, inner)
+					n.begin()
+					test(n)
+				})
+			}
+		}
+	}
+}
+
+// restartCases need particular flags or programs. first is the first command of the program.
+var restartCases = map[string]struct {
+	outer, inner, first string
+	test                func(*nesting)
+}{
+	"finish the job": {outer: "run", inner: "queue --finish-job", test: func(n *nesting) {
+		n.change()
+		n.awaitOutput("the worker ends after this job")
+		n.exitWith(0)
+		n.wantResult(0, 1, "")
+	}},
+	"stop during a restart": {outer: "run", inner: "queue --finish-job", test: func(n *nesting) {
+		n.change()
+		n.awaitOutput("the worker ends after this job")
+		n.signal(syscall.SIGTERM)
+		n.pause()
+		n.exitWith(0)
+		n.wantResult(0, 1, "")
+	}},
+	"drain": {outer: "run", inner: "service --drain 1h", test: func(n *nesting) {
+		n.change()
+		processtest.Await(n.t, "the deregistration", func() bool { return !n.listed(n.name + "-inner") })
+		n.pause()
+		n.wantEnded(false, n.program)
+	}},
+	"grace limits the drain": {outer: "run --grace 100ms", inner: "service --drain 1h", test: func(n *nesting) {
+		n.change()
+		n.awaitStart(2)
+		n.awaitOutput("they had not ended 100ms after SIGTERM")
+	}},
+	"read once": {outer: "run --once", inner: "once-per", test: func(n *nesting) {
+		n.change()
+		n.pause()
+		n.exitWith(0)
+		n.wantResult(0, 1, "")
+	}},
+	"interrupted run exits with 0": {outer: "run", inner: "once-per", first: "trap 'exit 0' TERM;" + idleScript, test: func(n *nesting) {
+		n.change()
+		n.wantResult(4, 1, "")
+	}},
+	"finished run is skipped": {outer: "run", inner: "lock", first: "concord lock ${CONCORD_LOCK%/*}-setup --once-per 1h -- true || exit",
+		test: func(n *nesting) {
+			n.change()
+			n.awaitStart(2)
+			n.awaitOutput("skipped")
+		}},
+	"failed run does not finish its job": {outer: "queue --max-attempts 2 --retry-delay 0", inner: "once-per", test: func(n *nesting) {
+		n.exitWith(7)
+		n.wantResult(0, 1, "dead")
+	}},
+	"input is read during the stop": {outer: "queue", inner: "run", first: "trap 'cat; exit 0' TERM;" + idleScript, test: func(n *nesting) {
+		n.change()
+		n.wantResult(0, 1, "dead")
+		n.awaitOutput("the program was stopped after a change")
+	}},
+	"no rollback after input": {outer: "queue", inner: "run --settle 1h", test: func(n *nesting) {
+		n.exitWith(7)
+		n.wantResult(0, 1, "dead")
+		n.awaitOutput("does not return to an old configuration")
+	}},
+	"lost leadership after input": {outer: "queue", inner: "elect", test: func(n *nesting) {
+		breaker := n.server.command(n.t, "lock break "+n.name+"-inner --yes")
+		breaker.start()
+		breaker.wantEnd(0)
+		n.wantResult(0, 1, "dead")
+	}},
+	"lost leadership during a run": {outer: "elect", inner: "once-per", test: func(n *nesting) {
+		n.breakLock()
+		n.wantEnd(4)
+	}},
+	"lost lock permits no drain": {outer: "lock", inner: "service --drain 1h", first: "trap 'echo stopped; exit' TERM;" + idleScript,
+		test: func(n *nesting) {
+			n.breakLock()
+			n.awaitOutput("stopped")
+		}},
+}
+
+// idleScript reports a start without reading its input.
+const idleScript = `echo "program $$. input mail."; while :; do sleep 0.05; done`
+
+// pause gives the commands time for a wrong reaction, for which no test can wait. The time is that
+// of a new process, so it grows with the load of the machine.
+func (n *nesting) pause() {
+	other := n.server.command(n.t, "lock NAME -- sleep 0.2")
+	other.start()
+	other.wantEnd(0)
+}
+
+func TestRestartOfNestedCommands(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t)
+	for name, c := range restartCases {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := server.nest(t, c.outer, c.inner, "FIRST="+c.first)
+			n.begin()
+			c.test(n)
+		})
+	}
+}
+
+// A process manager such as supervisord connects a pipe that it never writes to.
+func TestRestartWithIdleInput(t *testing.T) {
+	t.Parallel()
+	n := startSignalServer(t).nest(t, "run", "elect", "FIRST="+idleScript)
+	_, err := n.cmd.StdinPipe()
+	n.check(err)
+	n.begin()
+	n.change()
+	n.awaitStart(2)
+}
