@@ -283,6 +283,7 @@ var restartCases = map[string]struct {
 		n.change()
 		n.wantResult(0, 1, "dead")
 		n.awaitOutput("the program was stopped after a change")
+		n.awaitOutput("add < /dev/null")
 	}},
 	"no rollback after input": {outer: "queue", inner: "run --settle 1h", test: func(n *nesting) {
 		n.exitWith(7)

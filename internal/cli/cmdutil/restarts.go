@@ -60,7 +60,8 @@ func (r *Restarts) Check() error {
 	case os.Getenv(envvar.OncePer) != "":
 		return errors.New("it cannot be restarted, because 'concord lock --once-per' permits only one start")
 	case r.input.Used(): // the next process would take the rest for the whole, and report success
-		return errors.New("it cannot be restarted, because its standard input cannot be read again")
+		return errors.New("it cannot be restarted, because its standard input " +
+			"cannot be read again (if it needs none, add < " + os.DevNull + ")")
 	}
 	return nil
 }

@@ -148,7 +148,10 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	cmd := exec.Command(r.program[0], r.program[1:]...)
 	cmd.Env = slices.Concat(os.Environ(), r.profile, env)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, r.restarts = r.std.In, r.std.Out, r.std.Err, false
-	r.starts.Prepare(cmd)
+	mayRestart := r.settle > 0 || !r.once && r.signal == ""
+	if mayRestart {
+		r.starts.Prepare(cmd)
+	}
 	status, err := childprocess.Run(running, cmd, childprocess.Options{
 		Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals, OnStart: func() { follower.Go(follow) },
 		CleanAfterFailure: r.settle > 0,
