@@ -166,9 +166,30 @@ func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		return changeAuth(ctx, env, "role "+args[0]+" updated", func(ctx context.Context, c *client.Client) (kv.Header, error) {
-			return c.GrantPermission(ctx, args[0], p)
+			h, err := c.GrantPermission(ctx, args[0], p)
+			if err == nil {
+				warnAboutKeptAccess(ctx, env, c, args[0], p)
+			}
+			return h, err
 		})
 	})
+}
+
+// warnAboutKeptAccess prints a warning if granted has not replaced other access to the same range.
+// As in etcd, that happens if another permission of the role starts at the same key.
+func warnAboutKeptAccess(ctx context.Context, env *cmdutil.Env, c *client.Client, name string, granted kv.Permission) {
+	if granted.Access == kv.ReadWriteAccess {
+		return
+	}
+	role, _, _ := c.AuthRole(ctx, name) // the grant has succeeded, even if this call fails
+	for _, p := range role.Permissions {
+		sameRange := bytes.Equal(p.Key, granted.Key) && bytes.Equal(p.End, granted.End)
+		if sameRange && p.Access != granted.Access {
+			fmt.Fprintf(env.Err, "warning: the role still has %s access to %s; "+
+				"to end it, run 'concord role revoke' for these keys, and repeat this command\n", p.Access, cmdutil.RangeText(p.Key, p.End))
+			return
+		}
+	}
 }
 
 // warnAboutPatterns prints a warning for each permission whose key contains *, which is not a wildcard. The mistake is likely because
