@@ -21,7 +21,7 @@ type maintenanceServer struct {
 }
 
 // Status returns the status of this member.
-func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.StatusResponse, error) {
+func (s *maintenanceServer) Status(ctx context.Context, r *pb.StatusRequest) (*pb.StatusResponse, error) {
 	x, err := fieldsOf[extension.Request](r)
 	if err != nil {
 		return nil, err
@@ -52,6 +52,9 @@ func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.
 	}
 	resp.Errors = append(resp.Errors, s.alarmTexts()...)
 	if x.GetWanted() {
+		if !gate.MayReadHash(ctx, &s.caps) {
+			st.Hash = 0
+		}
 		extension.Set(resp, statusFields(&st))
 	}
 	return resp, nil

@@ -224,7 +224,9 @@ func (s *Service) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, e
 	if err != nil {
 		return kv.PurgeResult{}, err
 	}
-	if !s.mayHaveRecords(ctx, &search{Key: key, End: end, Revision: header.Revision}) {
+	subject := s.machine.Subject(s.host.Caller(ctx))
+	mayRead := subject.CheckKeys(kv.ReadAccess, key, end) == nil // the error would reveal which keys exist
+	if mayRead && !s.mayHaveRecords(ctx, &search{Key: key, End: end, Revision: header.Revision}) {
 		text := fmt.Sprintf("the history contains no change of %s; no value was purged", machine.DescribeRange(key, end))
 		return kv.PurgeResult{}, kv.WithNextStep(&kv.Error{Code: kv.NotFound, Message: text, Err: kv.ErrKeyNotFound},
 			"check the spelling; to purge all keys that start with a text, select it as a prefix")

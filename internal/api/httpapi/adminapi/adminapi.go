@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
@@ -82,7 +83,15 @@ func (a *api) status(ctx context.Context, _ *wire.None) (s wire.Status, err erro
 	if err != nil {
 		return s, err
 	}
-	return wire.FromOverview(&o), nil
+	s = wire.FromOverview(&o) // compares the hashes
+	if !gate.MayReadHash(ctx, &a.caps) {
+		for _, m := range s.Members {
+			if m.Report != nil {
+				m.Report.Hash = "0"
+			}
+		}
+	}
+	return s, nil
 }
 
 func (a *api) members(ctx context.Context, _ *wire.None) (wire.Members, error) {
