@@ -29,11 +29,11 @@ var auditedRoutes = []struct{ route, command, action string }{
 	{"put /v1/cluster/backups", "backup schedule DIR/backups", "backup"},
 	{"delete /v1/cluster/backups", "backup schedule --off", "backup"},
 	{"post /v1/history/purge", "purge k", "purge"},
-	{"post /v1/auth/tokens", "token create --name a --role root", "token create"},
+	{"post /v1/auth/tokens", "token create --name a --role concord:backup", "token create"},
 	{"patch /v1/auth/tokens/{name}", "token suspend a", "token"},
 	{"delete /v1/auth/tokens/{name}", "token revoke a", "token revoke"},
 	{"put /v1/auth/issuers/{name}", "issuer set --audience a i ISSUER", "issuer set"},
-	{"put /v1/auth/issuer-rules/{name}", "issuer rule set r --issuer i --claim sub=a --role root", "rule set"},
+	{"put /v1/auth/issuer-rules/{name}", "issuer rule set r --issuer i --claim sub=a --role concord:backup", "rule set"},
 	{"delete /v1/auth/logins/{name}", "issuer login rm oidc:i:a", "login revoke"},
 	{"delete /v1/auth/issuer-rules/{name}", "issuer rule rm r", "rule delete"},
 	{"delete /v1/auth/issuers/{name}", "issuer rm i", "issuer delete"},
@@ -99,12 +99,26 @@ func audited(s *site, at []string, action, author string, change func()) {
 	}
 }
 
+// weakestAuthor returns the name of the token with the weakest role that may run a command.
+func weakestAuthor(command string) string {
+	switch {
+	case regexp.MustCompile(`^(backup|issuer (set|rm)|cluster (invite|rotate-keys))`).MatchString(command):
+		return "alice"
+	case regexp.MustCompile(`^(token|issuer|user|role|auth)`).MatchString(command):
+		return "manager"
+	}
+	return "operator"
+}
+
 func TestAuditHasAVerifiedAuthorForEachRoute(t *testing.T) {
 	need.Long(t)
 	s := newFeatureSite(t)
 	n1, n2 := s.machine("n1"), s.machine("n2")
 	n1.start(n1.initArgs()).await("Started n1")
 	s.saveSecret("alice", n1.root(0, "", "token", "create", "--name", "alice", "--role", "root"))
+	for name, role := range map[string]string{"manager": kv.AuthAdminRole, "operator": kv.ClusterRole} {
+		s.saveSecret(name, n1.root(0, "", "token", "create", "--name", name, "--role", role))
+	}
 	n1.root(0, "", "put", "k", "v")
 	at := []string{"--profile", n1.home, "--token-file", "alice", "--timeout", "1m"}
 	join := n2.joinArgs(s.run(0, "", "", append([]string{"cluster", "invite", "-o", "value"}, at...)...))
@@ -117,9 +131,11 @@ func TestAuditHasAVerifiedAuthorForEachRoute(t *testing.T) {
 		args[len(args)-1] = strings.NewReplacer("DIR", s.dir, "N2", n2.clients, "ISSUER", issuer.URL).Replace(args[len(args)-1])
 		if r.action == "login revoke" {
 			s.saveSecret("jwt", issuer.Sign(fakeissuer.Claims{"aud": "a", "sub": "a"}))
-			n1.root(0, "", "get", "k", "--jwt-source", "file:jwt")
+			n1.root(0, "", "cluster", "members", "--jwt-source", "file:jwt")
 		}
-		audited(s, at, r.action, "token:alice", func() { s.run(0, "", "", append(args, at...)...) })
+		author := weakestAuthor(r.command)
+		args = append(args, "--profile", n1.home, "--token-file", author, "--timeout", "1m")
+		audited(s, at, r.action, "token:"+author, func() { s.run(0, "", "", args...) })
 	}
 
 	n := concordtest.Start(t, 1, concord.EnableHistory(), concord.InitialLevel(3)).Node(0)

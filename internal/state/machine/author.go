@@ -166,5 +166,16 @@ func DecodeAuthor(data []byte) (a kv.Author) {
 	if bits&authorContinues != 0 {
 		a.Continues = kv.Revision(d.atMost(math.MaxInt64, errNegative))
 	}
+	if a.User == "" && a.Interface == kv.InterfaceCluster { // see OnBehalfOf
+		a.User = a.Name
+		a.Name = ""
+	}
 	return a
+}
+
+// OnBehalfOf returns the author of a command that a member proposes with its own rights for the
+// authenticated caller user. The history shows this name as verified, because no client can choose
+// [kv.InterfaceCluster]. Releases up to 0.5.0 show it as unverified.
+func OnBehalfOf(user string, stated kv.Author) kv.Author {
+	return kv.Author{Interface: kv.InterfaceCluster, Name: user, Address: stated.Address, Message: stated.Message}
 }
