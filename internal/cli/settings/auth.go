@@ -12,7 +12,7 @@ import (
 
 type authSettings struct {
 	Token            string `set:"auth-token" usage:"format of login tokens: simple, or jwt with its options, for example jwt,sign-method=HS256,priv-key=FILE,ttl=5m (RS256, PS256 and ES256 also need pub-key); must be the same on all members"`
-	RootTokenFile    string `set:"root-token-file" usage:"file with the root token, an access token with all permissions, for --env prod; if the cluster does not know the token, it is added (default: a token is created at the first start, in the file root.token of the data directory)"`
+	RootTokenFile    string `set:"root-token-file" usage:"file with the root token, an access token with all permissions, for --env prod; if the cluster has never had the token, it is added (default: a token is created at the first start, in the file root.token of the data directory)"`
 	IssuerSecretsDir string `set:"issuer-secrets-dir" usage:"directory with a file for each OpenID Connect issuer that needs a secret, named after the issuer: the client secret for browsers, or else a bearer token for its keys"`
 }
 

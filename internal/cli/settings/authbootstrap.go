@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
+	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -44,6 +45,7 @@ func readRootToken(path string) (id kv.TokenID, err error) {
 // prod.
 type authBootstrap struct {
 	node          *concord.Node
+	dataDir       string
 	file          string // --root-token-file; can be empty
 	generatedFile string // for a token that this member creates
 	log           *slog.Logger
@@ -100,6 +102,9 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	// Check whether the root token works. The result of Bootstrap is not enough: an earlier call whose response was lost may already
 	// have installed the token.
 	_, unknown := f.node.TokenCaller(ctx, id)
+	if unknown == nil {
+		f.markUsed(id)
+	}
 	switch {
 	case unknown == nil && path == f.generatedFile:
 		f.log.Info("authentication enabled; the root token was written to this file: copy the token to a safe place, then delete the file",
@@ -119,7 +124,7 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	return false, err
 }
 
-// ensureRootToken adds the token in f.file to the cluster, unless it exists there or was revoked.
+// ensureRootToken adds the token in f.file to the cluster, unless the cluster has or had it.
 func (f *authBootstrap) ensureRootToken(ctx context.Context) error {
 	if f.file == "" {
 		return nil
@@ -128,18 +133,58 @@ func (f *authBootstrap) ensureRootToken(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := f.node.TokenCaller(ctx, id); err == nil {
-		return nil
+	_, err = f.node.TokenCaller(ctx, id)
+	if errors.Is(err, kv.ErrInvalidAuthToken) {
+		err = f.addIfNew(ctx, id)
 	}
-	switch _, err := f.node.Get(ctx, revokedkey.Of(id), kv.Strong); {
-	case err == nil:
-		f.log.Warn("the token in --root-token-file was revoked and remains invalid; replace it, or remove the flag", "file", f.file, "token", id)
-		return nil
-	case !errors.Is(err, kv.ErrKeyNotFound):
+	if err == nil {
+		f.markUsed(id)
+	}
+	return err
+}
+
+// addIfNew makes an invalid token a root token, unless it is invalid because its access has ended.
+func (f *authBootstrap) addIfNew(ctx context.Context, id kv.TokenID) error {
+	_, err := f.node.Get(ctx, revokedkey.Of(id), kv.Strong)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 		return err
 	}
-	f.log.Warn("the token in --root-token-file does not exist in the cluster; adding it with the role root", "file", f.file, "token", id)
-	return f.node.EnsureRootToken(ctx, id)
+	revoked := err == nil
+	known := keyhost.Of(f.node).Machine.AuthTables().KnowsToken(id)
+	if !revoked && !known && !f.wasUsed(id) {
+		f.log.Warn("the token in --root-token-file does not exist in the cluster; adding it with the role root", "file", f.file, "token", id)
+		return f.node.EnsureRootToken(ctx, id)
+	}
+	switch _, err := f.node.TokenCaller(ctx, id); {
+	case !errors.Is(err, kv.ErrInvalidAuthToken):
+		return err // nil if another member has just added the token
+	case revoked:
+		f.log.Warn("the token in --root-token-file was revoked and remains invalid; replace it, or remove the flag", "file", f.file, "token", id)
+	default:
+		f.log.Warn("the token in --root-token-file has expired or was revoked; replace it, or remove the flag", "file", f.file, "token", id)
+	}
+	return nil
+}
+
+// usedFile returns the path of an empty file that records that the cluster has had a token. The
+// cluster itself can forget that: clients can delete the keys of package revokedkey, and the list
+// of expired tokens is limited.
+func (f *authBootstrap) usedFile(id kv.TokenID) string {
+	return filepath.Join(f.dataDir, fmt.Sprintf("used-token-%v-%v", f.node.Status().Cluster, id))
+}
+
+func (f *authBootstrap) wasUsed(id kv.TokenID) bool {
+	_, err := os.Stat(f.usedFile(id))
+	return err == nil
+}
+
+func (f *authBootstrap) markUsed(id kv.TokenID) {
+	if f.wasUsed(id) {
+		return
+	}
+	if err := atomicfile.ReplaceSecret(f.usedFile(id), nil); err != nil {
+		f.log.Info("cannot record the use of the root token; the next start tries again", "error", err)
+	}
 }
 
 // rootToken returns the root token from --root-token-file or from the data directory. If
@@ -163,7 +208,10 @@ func (f *authBootstrap) rootToken() (id kv.TokenID, path string, created bool, e
 
 // authTask returns the task that enables authentication. It does nothing without --env prod.
 func (s *Member) authTask(node *concord.Node, log *slog.Logger) daemon.Task {
-	f := &authBootstrap{node: node, file: s.Auth.RootTokenFile, generatedFile: filepath.Join(s.DataDir, RootTokenFileName), log: log}
+	f := &authBootstrap{
+		node: node, dataDir: s.DataDir, log: log,
+		file: s.Auth.RootTokenFile, generatedFile: filepath.Join(s.DataDir, RootTokenFileName),
+	}
 	return func(ctx context.Context, _ *server.Server) error {
 		if s.prod() {
 			f.run(ctx)

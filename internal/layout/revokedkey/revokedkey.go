@@ -1,4 +1,4 @@
-// Package revokedkey defines the store keys that record which permanent root tokens were revoked. Without these keys, a revoked token
+// Package revokedkey defines the store keys that record which root tokens were revoked. Without these keys, a revoked token
 // would look like a token that never existed.
 package revokedkey
 

@@ -40,11 +40,12 @@ type Host struct {
 // Access implements [kv.AuthStore] and [kv.AccessTokenStore]. It is safe for concurrent use.
 type Access struct {
 	host           Host
-	renewingTokens sync.Map // IDs of login tokens that a call is renewing
+	renewingTokens sync.Map      // IDs of login tokens that a call is renewing
+	endingRoot     chan struct{} // full while a call ends a root credential
 }
 
 // New returns the access control of a member.
-func New(h Host) *Access { return &Access{host: h} }
+func New(h Host) *Access { return &Access{host: h, endingRoot: make(chan struct{}, 1)} }
 
 // WithToken returns a context for calls that are authenticated by an access token.
 func WithToken(ctx context.Context, secret string) context.Context {
@@ -78,12 +79,6 @@ func (a *Access) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 		}
 	}
 	return c
-}
-
-// usesToken reports whether the caller has authenticated with the token that has the given ID.
-func (a *Access) usesToken(ctx context.Context, id kv.TokenID) bool {
-	c := a.Caller(ctx)
-	return c != nil && c.Token == id.Mark()
 }
 
 // Authorize implements [kv.Authorizer].

@@ -19,6 +19,8 @@ func (a *Access) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 		return kv.AccessToken{}, kv.Header{}, kv.ErrInvalidTTL
 	case t.TTL > kv.MaxTTL:
 		return kv.AccessToken{}, kv.Header{}, kv.ErrTTLTooLarge
+	case a.claimsMachine(ctx, &t):
+		return kv.AccessToken{}, kv.Header{}, errMachineLabel
 	}
 	encode := machine.EncodeCreateAccessToken
 	if t.Machine != "" && a.host.Machine.ClusterLevel() >= machine.Level3 {
@@ -32,6 +34,23 @@ func (a *Access) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 		return created, h, nil
 	}
 	return kv.AccessToken{}, h, kv.ErrTokenNotFound // it was revoked immediately
+}
+
+var errMachineLabel = kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "only the cluster can create the root token of a machine"),
+	"specify no machine, and a name that does not start with "+kv.MachineTokenPrefix)
+
+// claimsMachine reports whether a client asks for a token that would count as that of a machine.
+// An offboarding would keep such a token.
+func (a *Access) claimsMachine(ctx context.Context, t *kv.NewAccessToken) bool {
+	caller := kv.CallerOf(ctx)
+	if caller == nil {
+		return false
+	}
+	stored := kv.AccessToken{Name: t.Name, Roles: t.Roles, Machine: t.Machine, Expires: kv.Time(0).Add(t.TTL)}
+	if a.host.Machine.ClusterLevel() >= machine.Level3 {
+		stored.Creator = caller.User
+	}
+	return stored.MachineName() != ""
 }
 
 func (a *Access) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header, error) {
@@ -51,32 +70,16 @@ func (a *Access) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header,
 }
 
 func (a *Access) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
-	if err := a.checkRootRemains(ctx, id); err != nil {
-		return kv.Header{}, err
-	}
-	if err := a.recordRevocation(ctx, id); err != nil {
-		return kv.Header{}, err
-	}
-	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
-}
-
-// checkRootRemains returns [kv.ErrLastRoot] if the revocation or suspension of a token would lock all administrators out.
-func (a *Access) checkRootRemains(ctx context.Context, id kv.TokenID) error {
-	var caller auth.Subject
-	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
-		caller = s
-		return nil
+	revoke := func(t *auth.Tables, _ *auth.Subject) (*auth.Tables, error) { return t.RevokeAccessToken(id) }
+	return a.keepingRoot(ctx, revoke, func() (kv.Header, error) {
+		if err := a.recordRevocation(ctx, id); err != nil {
+			return kv.Header{}, err
+		}
+		return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
 	})
-	if err != nil {
-		return err
-	}
-	if caller.IsRoot() && !tables.LeavesUsableRoot(id, &caller) { // the state machine denies other callers
-		return kv.ErrLastRoot
-	}
-	return nil
 }
 
-// recordRevocation writes a key that marks a permanent root token as revoked; see [revokedkey.Of].
+// recordRevocation writes a key that marks a root token as revoked; see [revokedkey.Of].
 //
 // Call it before revoking the token, so that a crash cannot leave the revocation unrecorded. The key has no effect while the token
 // exists.
@@ -90,8 +93,8 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 		return err
 	}
 	token, _ := tables.AccessToken(id)
-	isPermanentRoot := tables.AccessTokenIsRoot(id) && token.Expires == 0
-	if !permitted || !isPermanentRoot {
+	fitsRootTokenFile := tables.AccessTokenIsRoot(id) && !token.IsJoinToken()
+	if !permitted || !fitsRootTokenFile {
 		return nil
 	}
 	own, cancel := context.WithCancel(context.Background()) // without the caller and the request ID in ctx

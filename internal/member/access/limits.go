@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 
+	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,13 +22,13 @@ func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChang
 	if err := a.admitChange(ctx, kv.ManageAuth, "a limit or suspension of a token"); err != nil {
 		return t, h, err
 	}
-	suspendsOther := c.Suspended != nil && *c.Suspended && !a.usesToken(ctx, id) // a token cannot suspend itself
-	if suspendsOther {
-		if err := a.checkRootRemains(ctx, id); err != nil {
-			return t, h, err
-		}
+	suspend := func(tables *auth.Tables, by *auth.Subject) (*auth.Tables, error) {
+		return tables.LimitAccessToken(by, id, kv.TokenLimits{Suspended: c.Suspended != nil && *c.Suspended})
 	}
-	if h, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeTokenChange(dst, id, c) }); err != nil {
+	h, err = a.keepingRoot(ctx, suspend, func() (kv.Header, error) {
+		return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeTokenChange(dst, id, c) })
+	})
+	if err != nil {
 		return t, h, err
 	}
 	t, ok := a.host.Machine.AuthTables().AccessToken(id)

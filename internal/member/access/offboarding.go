@@ -143,7 +143,6 @@ func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map
 // end executes one action of an offboarding (the removal of someone's access), such as revoking a token. It also succeeds if the
 // credential no longer exists.
 func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
-	change := auth.Change{Op: auth.SetPassword, Name: s.User} // an empty hash accepts no password
 	switch {
 	case s.Rule != "":
 		err = a.DeleteRule(ctx, s.Rule)
@@ -154,7 +153,7 @@ func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
 	case s.Action == auth.Remove:
 		_, err = a.DeleteUser(ctx, s.User)
 	default:
-		_, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeAuth(dst, &change) })
+		_, err = a.restrictUser(ctx, auth.Change{Op: auth.SetPassword, Name: s.User}) // an empty hash accepts no password
 	}
 	if err == nil || kv.CodeOf(err) == kv.NotFound || errors.Is(err, kv.ErrUserNotFound) {
 		return nil

@@ -38,6 +38,12 @@ func (a *Access) changeAuth(ctx context.Context, c auth.Change) (kv.Header, erro
 	return a.host.ProposeObserved(ctx, observe.OpAuth, func(dst []byte) []byte { return machine.EncodeAuth(dst, &c) })
 }
 
+// restrictUser is like changeAuth, for a change that can end the access of a user.
+func (a *Access) restrictUser(ctx context.Context, c auth.Change) (kv.Header, error) {
+	change := func(t *auth.Tables, _ *auth.Subject) (*auth.Tables, error) { return t.With(&c) }
+	return a.keepingRoot(ctx, change, func() (kv.Header, error) { return a.changeAuth(ctx, c) })
+}
+
 func (a *Access) AddUser(ctx context.Context, u kv.NewUser) (kv.Header, error) {
 	c := auth.Change{Op: auth.AddUser, Name: u.Name, Hash: u.Hash, NoPassword: u.NoPassword}
 	// Check the caller's permission first: hashing a password needs much CPU time, and callers
@@ -70,7 +76,12 @@ func (a *Access) SetPassword(ctx context.Context, name, newPassword string) (kv.
 			return kv.Header{}, err
 		}
 	}
-	return a.changeAuth(ctx, c)
+	// As in etcd, the user root may give up its own password, and use only certificates.
+	caller := a.Caller(ctx)
+	if name == kv.RootName && caller != nil && caller.User == name {
+		return a.changeAuth(ctx, c)
+	}
+	return a.restrictUser(ctx, c)
 }
 
 func (a *Access) User(ctx context.Context, name string) (kv.User, kv.Header, error) {
@@ -91,7 +102,7 @@ func (a *Access) Users(ctx context.Context) ([]string, kv.Header, error) {
 }
 
 func (a *Access) DeleteUser(ctx context.Context, name string) (kv.Header, error) {
-	return a.changeAuth(ctx, auth.Change{Op: auth.DeleteUser, Name: name})
+	return a.restrictUser(ctx, auth.Change{Op: auth.DeleteUser, Name: name})
 }
 
 func (a *Access) GrantRole(ctx context.Context, user, role string) (kv.Header, error) {
@@ -99,7 +110,7 @@ func (a *Access) GrantRole(ctx context.Context, user, role string) (kv.Header, e
 }
 
 func (a *Access) RevokeRole(ctx context.Context, user, role string) (kv.Header, error) {
-	return a.changeAuth(ctx, auth.Change{Op: auth.RevokeRole, Name: user, Role: role})
+	return a.restrictUser(ctx, auth.Change{Op: auth.RevokeRole, Name: user, Role: role})
 }
 
 func (a *Access) AddRole(ctx context.Context, name string) (kv.Header, error) {

@@ -205,37 +205,6 @@ func (t *Tables) RevokeAccessToken(id kv.TokenID) (*Tables, error) {
 	return t.withoutAccessTokens(func(other *accessToken) bool { return other == a }), nil
 }
 
-// hasPermanentRoot reports whether root access would remain without the given token, which may be nil. Tokens that expire or are
-// suspended do not count.
-func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
-	if u := t.findUser([]byte(kv.RootName)); u != nil && u.grants.root {
-		return true
-	}
-	return slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != excluded && a.isPermanentRoot() })
-}
-
-// LeavesUsableRoot reports whether a login as root remains possible after the access token id is revoked or suspended. The argument by
-// is the caller that requests this change.
-//
-// LeavesUsableRoot is stricter than hasPermanentRoot, the rule of the state machine. hasPermanentRoot also accepts the user
-// root without a password, although that user can log in only with a client certificate. If the servers accept no
-// certificates, the operator would lose root access. A member cannot know whether the servers accept certificates, unless the
-// caller has just authenticated as a user.
-func (t *Tables) LeavesUsableRoot(id kv.TokenID, by *Subject) bool {
-	ended := t.findAccessToken(id)
-	embedded := by.tables == nil
-	endsPermanentRoot := ended != nil && ended.isPermanentRoot()
-	if !endsPermanentRoot || embedded || by.IsUser() {
-		return true
-	}
-	return slices.ContainsFunc(t.users, func(u *user) bool { return u.grants.root && u.hash != "" }) ||
-		slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != ended && a.isPermanentRoot() })
-}
-
-func (a *accessToken) isPermanentRoot() bool {
-	return a.grants.root && a.expires == 0 && !a.limits.Suspended
-}
-
 // ExpireAccessTokens returns new tables without the access tokens that have expired at
 // now, and the IDs of these tokens. If no token has expired, it returns t itself.
 func (t *Tables) ExpireAccessTokens(now kv.Time) (*Tables, []kv.TokenID) {
@@ -249,9 +218,7 @@ func (t *Tables) ExpireAccessTokens(now kv.Time) (*Tables, []kv.TokenID) {
 			return false
 		}
 		expired = append(expired, a.id)
-		if token := a.export(); a.deadline != 0 && !token.IsJoinToken() {
-			remembered = append(remembered, ExpiredToken{ID: a.id.String(), Name: a.label, Creator: a.creator, Deadline: a.deadline})
-		}
+		remembered = appendExpired(remembered, a)
 		return true
 	})
 	next.expired = remembered[max(0, len(remembered)-maxExpired):]

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/kv"
@@ -86,6 +87,21 @@ type ExpiredToken = struct {
 }
 
 const maxExpired = 1000
+
+// appendExpired appends the record of a, unless a is a join token or has no deadline.
+func appendExpired(list []ExpiredToken, a *accessToken) []ExpiredToken {
+	token := a.export()
+	if a.deadline == 0 || token.IsJoinToken() {
+		return list
+	}
+	return append(list, ExpiredToken{ID: a.id.String(), Name: a.label, Creator: a.creator, Deadline: a.deadline})
+}
+
+// KnowsToken reports whether an access token exists, or is in [Tables.ExpiredTokens].
+func (t *Tables) KnowsToken(id kv.TokenID) bool {
+	short := id.String()
+	return t.findAccessToken(id) != nil || slices.ContainsFunc(t.expired, func(e ExpiredToken) bool { return e.ID == short })
+}
 
 // ExpiredTokens returns the most recently expired tokens, oldest first. The caller must not modify the result.
 func (t *Tables) ExpiredTokens() []ExpiredToken { return t.expired }

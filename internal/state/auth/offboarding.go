@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -68,6 +69,7 @@ type Offboarding struct {
 	// redirected contains the recently changed JWT issuers and their login rules. An attacker may have changed these issuers to log in
 	// with forged JWTs.
 	redirected map[string]bool
+	held       memberTokens
 }
 
 // lineageEntries returns the full credential names that a short name or a token ID can stand for. For example, "alice" gives
@@ -98,12 +100,12 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	o.redirected = t.redirected(o.Changed)
 	o.old = t.oldCredentials(o.Changed)
 	o.kept = t.keptCredentials(&o)
+	o.held = t.tokensOfMembers(o.Members)
 	for _, a := range t.accessTokens.list {
 		token := a.export()
 		s := o.step(who, tokenLineage(a, find, 0), Step{Action: RevokeToken, Token: a.id, Root: a.grants.root})
 		machine := token.MachineName()
-		ofCurrentMember := machine != "" && slices.Contains(o.Members, machine)
-		if s.Action == RevokeToken && ofCurrentMember {
+		if s.Action == RevokeToken && o.held[machine] == a {
 			s.Action = KeepCredential
 			s.Reason = "the current member " + machine + " needs it"
 		}
@@ -139,7 +141,7 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 			s.Reason += "; your login uses it, so the request needs another credential"
 		}
 	}
-	t.keepLastRoot(steps)
+	t.keepLastRoot(steps, &o.Caller)
 	steps = slices.DeleteFunc(steps, func(s Step) bool { return s.Action == "" })
 	slices.SortFunc(steps, func(a, b Step) int { return strings.Compare(a.Credential, b.Credential) })
 	return steps, nil
@@ -223,8 +225,9 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 		for k := i + 1; k < len(l)-1; k++ {
 			later := l[k]
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
+			createdOnMachine := isMachine && k+1 < len(l)-1 // l[k+1] is the machine's own token
 			switch {
-			case isMachine && slices.Contains(o.Members, machine):
+			case createdOnMachine && o.held.joinedWith(machine, l[k-1]):
 				// Keep the credential, because it was created with the token of a current cluster member. The person being locked out
 				// added that member to the cluster, but does not own its credentials.
 				s.Action = KeepCredential
@@ -267,32 +270,34 @@ func keep(steps []Step, names []string, reason string) (found bool) {
 	return found
 }
 
-// keepLastRoot changes an offboarding plan (the list steps) so that at least one permanent root credential remains valid. Otherwise, nobody
-// could administer the cluster. The list must contain a [Step] for each credential.
-func (t *Tables) keepLastRoot(steps []Step) {
-	var last *Step
+// keepLastRoot cancels the step that would end the last of the [Tables.UsableRoots].
+func (t *Tables) keepLastRoot(steps []Step, by *Subject) {
 	for i := range steps {
 		s := &steps[i]
-		if t.isPermanentRoot(s) {
-			last = s
-			if !s.Ends() {
-				return
-			}
+		if !s.Root || !s.Ends() {
+			continue
 		}
-	}
-	if last != nil {
-		last.Action = KeepCredential
-		last.Reason = "it is the last permanent root credential"
+		next, err := t.afterStep(s)
+		endsLast := err == nil && t.UsableRoots(by) > 0 && next.UsableRoots(by) == 0
+		switch {
+		case endsLast, errors.Is(err, kv.ErrLastRoot):
+			s.Action = KeepCredential
+			s.Reason = "it is the last permanent root credential"
+		case err == nil:
+			t = next
+		}
 	}
 }
 
-// isPermanentRoot reports whether the credential in s is the user root, or a root token that neither expires nor is suspended.
-func (t *Tables) isPermanentRoot(s *Step) bool {
+// afterStep returns the tables after the end of the user or access token of s.
+func (t *Tables) afterStep(s *Step) (*Tables, error) {
 	switch {
-	case !s.Root:
-		return false
-	case s.User == kv.RootName:
-		return true
+	case s.Token != kv.TokenID{}:
+		return t.RevokeAccessToken(s.Token)
+	case s.Action == DisablePassword:
+		return t.With(&Change{Op: SetPassword, Name: s.User})
+	case s.User != "":
+		return t.With(&Change{Op: DeleteUser, Name: s.User})
 	}
-	return s.Token != kv.TokenID{} && t.findAccessToken(s.Token).isPermanentRoot()
+	return t, nil
 }

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/concord-kv/concord/kv"
@@ -34,5 +35,73 @@ func TestOldCreatorKeepsNothingOfAChangedIssuer(t *testing.T) {
 		if ends["rule:r"] != issuerChanged || ends[viaIssuer] != issuerChanged || ends[direct] {
 			t.Errorf("issuer changed: %t; got the steps %+v", issuerChanged, steps)
 		}
+	}
+}
+
+// endedBy returns the credentials that the offboarding of who ends, if n2 and n3 are members.
+func endedBy(t *testing.T, tables *Tables, who string) string {
+	t.Helper()
+	steps, err := tables.PlanOffboarding(Offboarding{Who: who, Members: []string{"n2", "n3"}, Logins: NewLoginTokens().External})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, s := range steps {
+		if s.Ends() {
+			names = append(names, strings.TrimPrefix(s.Credential, tokenPrefix))
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+func TestOffboardingKeepsOnlyTokensThatMembersHold(t *testing.T) {
+	tables := New()
+	for i, c := range []struct{ name, machine, creator, lineage string }{
+		{"first", "n2", "", "user:ann token:join-1"},
+		{"of-first", "", "token:first", "user:ann token:join-1 machine:n2 token:first"},
+		{"rotated", "n2", "", ""},
+		{"lost", "n3", "", "user:ann token:join-2"},
+		{"of-lost", "", "token:lost", "user:ann token:join-2 machine:n3 token:lost"},
+		{"successor", "n3", "", "user:ann token:join-3"},
+		{"of-successor", "", "token:successor", "user:ann token:join-3 machine:n3 token:successor"},
+		{"labelled", "n2", "dave", "user:dave"},
+		{"of-labelled", "", "token:labelled", "user:dave machine:n2 token:labelled"},
+	} {
+		id := tokenID(i + 1)
+		tables = mustCreateToken(t, tables, kv.AccessToken{
+			ID: id, Name: c.name, Machine: c.machine, Creator: c.creator, Created: kv.Time(i), Roles: []string{kv.RootName},
+		})
+		tables.findAccessToken(id).lineage = strings.Fields(c.lineage)
+	}
+	for who, want := range map[string]string{
+		"ann": "first lost of-lost", "dave": "labelled of-labelled", "machine:n3": "lost of-lost of-successor",
+		"token:lost": "lost of-lost", "token:rotated": "",
+	} {
+		if got := endedBy(t, tables, who); got != want {
+			t.Errorf("the offboarding of %s ends %q, want %q", who, got, want)
+		}
+	}
+}
+
+func TestOffboardingKeepsTheLastUsableRoot(t *testing.T) {
+	tables := New()
+	for _, c := range []Change{
+		{Op: AddUser, Name: "root", NoPassword: true},
+		{Op: GrantRole, Name: "root", Role: kv.RootName},
+		{Op: AddUser, Name: "admin", Hash: "hash"},
+		{Op: GrantRole, Name: "admin", Role: kv.RootName},
+		{Op: Enable},
+	} {
+		var err error
+		if tables, err = tables.With(&c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := endedBy(t, tables, "admin"); got != "" {
+		t.Errorf("the offboarding ends %q, although nobody else can log in as root", got)
+	}
+	tables = mustCreateToken(t, tables, kv.AccessToken{ID: tokenID(1), Roles: []string{kv.RootName}})
+	if got := endedBy(t, tables, "admin"); got != "user:admin" {
+		t.Errorf("with a root token, the offboarding ends %q, want user:admin", got)
 	}
 }

@@ -69,20 +69,63 @@ func (t *Tables) End(e Ending) (*Tables, Ended) {
 		}
 		return keep
 	})
+	result.expired = expiredAt(e.Now, t, cmp.Or(e.Later, t))
 	if len(ended.Changes) == 0 {
 		result.revision = t.revision // Bootstrap recognizes unused tables by their revision
 	}
 	return result, ended
 }
 
+// expiredAt returns the records of the tokens of all given tables that have expired at the
+// wall-clock time now. Without its record, --root-token-file would add a token again.
+func expiredAt(now int64, all ...*Tables) (list []ExpiredToken) {
+	for _, t := range all {
+		list = append(list, t.expired...)
+		for _, a := range t.accessTokens.list {
+			if a.deadline <= now {
+				list = appendExpired(list, a)
+			}
+		}
+	}
+	slices.SortFunc(list, func(a, b ExpiredToken) int {
+		return cmp.Or(cmp.Compare(a.Deadline, b.Deadline), cmp.Compare(a.ID, b.ID))
+	})
+	list = slices.Compact(list)
+	return list[max(0, len(list)-maxExpired):]
+}
+
+// limitLifetime makes a expire no later than later, which has the same ID. It reports whether the
+// change is worth a message.
+func (a *accessToken) limitLifetime(later *accessToken) (shortened bool) {
+	const tolerance = 60_000 // ms; below feature level 4, each state only estimates the deadline
+	if later.expires == 0 {
+		return false
+	}
+	old := *a
+	if later.deadline == 0 {
+		a.expires = min(cmp.Or(a.expires, later.expires), later.expires)
+		return a.expires != old.expires
+	}
+	a.deadline = min(cmp.Or(a.deadline, later.deadline), later.deadline)
+	return old.expires == 0 || a.deadline+tolerance < old.deadline
+}
+
 // limitToken takes away the access that a restored token has lost since the backup. It returns a description of the change, and whether
 // to keep the token at all.
 func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool) {
+	var later *accessToken
+	if e.Later != nil {
+		later = e.Later.findAccessToken(a.id)
+	}
+	if later != nil && a.limitLifetime(later) {
+		change = "expires earlier"
+	}
 	if a.deadline != 0 {
 		if a.deadline <= e.Now {
 			return "expired", false
 		}
-		a.expires = min(a.expires, e.Time+kv.Time(a.deadline-e.Now))
+		latest := e.Time + kv.Time(a.deadline-e.Now)
+		a.expires = min(cmp.Or(a.expires, latest), latest)
 	}
 	token := a.export()
 	exempt := e.Except != nil && e.Except.findAccessToken(a.id) != nil
@@ -92,9 +135,13 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 	if e.Later == nil {
 		return "", true
 	}
-	later := e.Later.findAccessToken(a.id)
 	if later == nil {
 		return "revoked", false
+	}
+	permissions, narrowed := later.grants.limit(a.permissions)
+	if narrowed {
+		change = "lost a permission"
+		a.permissions = permissions
 	}
 	roles := commonRoles(a.roles, later.roles)
 	if len(roles) < len(a.roles) {
@@ -201,6 +248,8 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 			add("token", name, "missing")
 		case !containsAll(own.roles, token.Roles):
 			add("token", name, "lacks a role")
+		case own.grants.lacks(token.Permissions):
+			add("token", name, "lacks a permission")
 		case own.limits.Suspended && !token.Limits.Suspended:
 			add("token", name, "still suspended")
 		}
@@ -216,7 +265,7 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 		}
 	}
 	for _, r := range later.roles {
-		if _, lacks := t.computeGrants([]string{r.name}, nil).limit(r.permissions); lacks {
+		if t.computeGrants([]string{r.name}, nil).lacks(r.permissions) {
 			add("role", r.name, "lacks a permission")
 		}
 	}
@@ -362,6 +411,12 @@ func (t *Tables) limitRoles(later *Tables, ended *Ended) {
 		roles = append(roles, &role{name: r.name, permissions: permissions})
 	}
 	t.roles = roles
+}
+
+// lacks reports whether list permits anything that g does not.
+func (g *grants) lacks(list []kv.Permission) bool {
+	_, changed := g.limit(list)
+	return changed
 }
 
 // limit returns the intersection of the permissions in list with the access that g grants. changed is true if g does

@@ -150,3 +150,46 @@ func TestWithUnseenAddsOnlyWhatNoStateHad(t *testing.T) {
 		t.Errorf("got %q, want %q and the role of the rule", added, want)
 	}
 }
+
+// A token cannot be edited, so it is narrowed by registering its SHA-256 again.
+// A restore must not widen it.
+func TestRestoreKeepsANarrowedTokenNarrow(t *testing.T) {
+	must := func(next *Tables, err error) *Tables {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return next
+	}
+	id := kv.TokenID{7}
+	wide := []kv.Permission{{Access: kv.ReadWriteAccess, Key: []byte("a"), End: []byte("z")}}
+	narrow := []kv.Permission{{Access: kv.ReadAccess, Key: []byte("app/"), End: []byte("app0")}}
+	old := must(must(New().Bootstrap(kv.TokenID{1}, 1)).CreateAccessToken(&kv.AccessToken{ID: id, Name: "web", Permissions: wide}))
+	later := must(must(old.RevokeAccessToken(id)).CreateAccessToken(&kv.AccessToken{ID: id, Name: "web", Permissions: narrow, Expires: 1000}))
+	restored, ended := old.End(Ending{Later: later})
+	s := restored.TokenSubject(Credentials{Name: []byte("token:web"), Mark: id.Mark()}, nil, 1)
+	if err := s.CheckKeys(kv.WriteAccess, []byte("db/password"), nil); err == nil {
+		t.Errorf("the restored token may write db/password, although it lost this permission; reported changes: %q", ended.Changes)
+	}
+	if token, _ := restored.AccessToken(id); token.Expires == 0 {
+		t.Error("the restored token never expires, although the later one does")
+	}
+}
+
+func TestRestoreTakesTheEarlierDeadlineAndRemembersTheExpiry(t *testing.T) {
+	const hour = 3_600_000
+	expiring := func(ttl kv.Time) *Tables {
+		return mustCreateToken(t, New(), kv.AccessToken{ID: tokenID(1), Expires: ttl}).WithDeadlines(0, hour)
+	}
+	for _, ttls := range [][2]kv.Time{{0, hour}, {hour, 0}, {5 * hour, hour}, {hour, 5 * hour}} {
+		old, later := expiring(ttls[0]), expiring(ttls[1])
+		restored, ended := old.End(Ending{Later: later, Now: hour})
+		if token, _ := restored.AccessToken(tokenID(1)); token.Expires != hour || (len(ended.Changes) > 0) != (ttls[1] == hour) {
+			t.Errorf("TTLs %v: got the expiry %d and the changes %q, want %d", ttls, token.Expires, ended.Changes, hour)
+		}
+		restored, _ = old.End(Ending{Later: later, Now: 3 * hour})
+		if len(restored.AccessTokens()) != 0 || len(restored.ExpiredTokens()) != 1 {
+			t.Errorf("TTLs %v: got the tokens %v and the records %v, want only a record", ttls, restored.AccessTokens(), restored.ExpiredTokens())
+		}
+	}
+}

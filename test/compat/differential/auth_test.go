@@ -343,18 +343,23 @@ func (r *authRunner) manage() {
 		who = "root"
 	}
 	user, role := userNames[r.IntN(len(userNames))], roleNames[r.IntN(len(roleNames))]
+	// Unlike etcd, Concord does not let the last administrator with a password lock itself out.
+	restricting := who
+	if r.enabled && r.passwords["root"] == "" {
+		restricting = "root"
+	}
 	switch n := r.IntN(100); {
 	case n < 4:
 		r.as(who, &pb.AuthUserAddRequest{Name: user, Password: passwords[r.IntN(len(passwords))],
 			Options: &authpb.UserAddOptions{NoPassword: r.chance(20)}})
 	case n < 6:
-		r.as(who, &pb.AuthUserDeleteRequest{Name: user})
+		r.as(restricting, &pb.AuthUserDeleteRequest{Name: user})
 	case n < 9:
-		r.as(who, &pb.AuthUserChangePasswordRequest{Name: user, Password: passwords[r.IntN(len(passwords))]})
+		r.as(restricting, &pb.AuthUserChangePasswordRequest{Name: user, Password: passwords[r.IntN(len(passwords))]})
 	case n < 29:
 		r.as(who, &pb.AuthUserGrantRoleRequest{User: user, Role: role})
 	case n < 38:
-		r.as(who, &pb.AuthUserRevokeRoleRequest{Name: user, Role: role})
+		r.as(restricting, &pb.AuthUserRevokeRoleRequest{Name: user, Role: role})
 	case n < 44:
 		if user == "" { // etcd treats a missing user as a user with an empty name
 			user = "eve"
