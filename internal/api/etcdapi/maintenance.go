@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -52,7 +53,7 @@ func (s *maintenanceServer) Status(ctx context.Context, r *pb.StatusRequest) (*p
 	}
 	resp.Errors = append(resp.Errors, s.alarmTexts()...)
 	if x.GetWanted() {
-		if !gate.MayReadHash(ctx, &s.caps) {
+		if !wire.MayReadHash(ctx, &s.caps) {
 			st.Hash = 0
 		}
 		extension.Set(resp, statusFields(&st))

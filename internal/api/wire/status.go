@@ -71,7 +71,7 @@ type Report struct {
 	Committed    uint64    `json:"committed_index"`
 	Applied      uint64    `json:"applied_index"`
 	Revision     int64     `json:"revision"`
-	Hash         string    `json:"hash" doc:"The state hash at the applied index. It is equal on all members at the same index."`
+	Hash         string    `json:"hash" doc:"The state hash at the applied index. It is equal on all members at the same index. 0 without the role root or concord:backup."`
 	Version      string    `json:"version"`
 	ClusterLevel uint32    `json:"cluster_level" doc:"The feature level that the cluster uses; 0 if the member is too old to report it."`
 	Up           int64     `json:"up_ms"`

@@ -138,7 +138,7 @@ type NewToken struct {
 	Permissions []Permission `json:"permissions,omitempty" doc:"Additional permissions."`
 	TTLMillis   int64        `json:"ttl_ms,omitempty" input:"zero" doc:"The lifetime; 0 means that it does not expire."`
 	SHA256      string       `json:"sha256,omitempty" doc:"SHA-256 of the secret, 64 hexadecimal digits. A secret consists of \"sk_concord_\", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret."`
-	Machine     string       `json:"machine,omitempty" doc:"The machine whose root token this is. Requires the role root and no ttl_ms."`
+	Machine     string       `json:"machine,omitempty" doc:"Must be missing: only the cluster creates the root token of a machine."`
 }
 
 // FromNewToken converts the request for a new access token to its JSON form.

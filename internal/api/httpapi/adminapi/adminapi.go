@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
@@ -84,7 +83,7 @@ func (a *api) status(ctx context.Context, _ *wire.None) (s wire.Status, err erro
 		return s, err
 	}
 	s = wire.FromOverview(&o) // compares the hashes
-	if !gate.MayReadHash(ctx, &a.caps) {
+	if !wire.MayReadHash(ctx, &a.caps) {
 		for _, m := range s.Members {
 			if m.Report != nil {
 				m.Report.Hash = "0"

@@ -1,4 +1,4 @@
-package gate
+package wire
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 )
 
 // MayReadHash reports whether the caller may see the state hash. Two hashes can confirm a guess of
-// the write between them, so the caller must be permitted to take backups. Unlike [Gate.Authorize],
+// the write between them, so the caller must be permitted to take backups. Unlike [kv.Authorizer],
 // MayReadHash does not wait for a quorum, and reports no denial.
 func MayReadHash(ctx context.Context, caps *kv.Capabilities) bool {
 	if caps.CallerPermissions == nil {
