@@ -8,7 +8,14 @@ import (
 )
 
 // memberTokens maps the name of each current member to the root token that its machine holds.
-type memberTokens map[string]*accessToken
+type memberTokens map[string]memberToken
+
+type memberToken struct {
+	token *accessToken
+	// contested is true if older tokens have the same machine name. The state does not show
+	// whether the machine with the newest token has completed its join.
+	contested bool
+}
 
 // tokensOfMembers finds the tokens of the members with these names. A name alone proves nothing,
 // because a new machine can take the name of a lost one. A machine holds only the newest token
@@ -22,9 +29,12 @@ func (t *Tables) tokensOfMembers(names []string) memberTokens {
 		if !issuedByCluster || !slices.Contains(names, machine) {
 			continue
 		}
-		if other := held[machine]; other == nil || a.created > other.created {
-			held[machine] = a
+		newest, contested := held[machine]
+		if !contested || a.created > newest.token.created {
+			newest.token = a
 		}
+		newest.contested = contested
+		held[machine] = newest
 	}
 	return held
 }
@@ -32,7 +42,7 @@ func (t *Tables) tokensOfMembers(names []string) memberTokens {
 // joinedWith reports whether the current member with this name has joined with invitation, which is
 // an entry of a [lineage]. A token from a key rotation records no invitation, and matches each.
 func (m memberTokens) joinedWith(name, invitation string) bool {
-	token := m[name]
+	token := m[name].token
 	if token == nil || !strings.HasPrefix(invitation, tokenPrefix+kv.JoinTokenPrefix) {
 		return false
 	}

@@ -105,9 +105,12 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 		token := a.export()
 		s := o.step(who, tokenLineage(a, find, 0), Step{Action: RevokeToken, Token: a.id, Root: a.grants.root})
 		machine := token.MachineName()
-		if s.Action == RevokeToken && o.held[machine] == a {
+		if s.Action == RevokeToken && o.held[machine].token == a {
 			s.Action = KeepCredential
 			s.Reason = "the current member " + machine + " needs it"
+			if o.held[machine].contested {
+				s.Reason += "; unverified: it is the newest of several tokens for this name"
+			}
 		}
 		steps = append(steps, s)
 	}
@@ -232,6 +235,9 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 				// added that member to the cluster, but does not own its credentials.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
+				if len(o.held[machine].token.lineage) == 0 {
+					s.Reason += "; unverified: it may come from an earlier machine with this name"
+				}
 			case o.kept[later]:
 				s.Action = KeepCredential
 				s.Reason = "from " + later + ", which remains"

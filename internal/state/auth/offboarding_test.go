@@ -73,6 +73,13 @@ func TestOffboardingKeepsOnlyTokensThatMembersHold(t *testing.T) {
 		})
 		tables.findAccessToken(id).lineage = strings.Fields(c.lineage)
 	}
+	steps, _ := tables.PlanOffboarding(Offboarding{Who: "ann", Members: []string{"n2", "n3"}, Logins: NewLoginTokens().External})
+	for _, s := range steps {
+		want := s.Credential == "token:successor" || s.Credential == "token:of-first"
+		if strings.Contains(s.Reason, "unverified") != want {
+			t.Errorf("%s has the reason %q; want it marked as unverified: %t", s.Credential, s.Reason, want)
+		}
+	}
 	for who, want := range map[string]string{
 		"ann": "first lost of-lost", "dave": "labelled of-labelled", "machine:n3": "lost of-lost of-successor",
 		"token:lost": "lost of-lost", "token:rotated": "",
