@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -21,7 +22,7 @@ type maintenanceServer struct {
 }
 
 // Status returns the status of this member.
-func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.StatusResponse, error) {
+func (s *maintenanceServer) Status(ctx context.Context, r *pb.StatusRequest) (*pb.StatusResponse, error) {
 	x, err := fieldsOf[extension.Request](r)
 	if err != nil {
 		return nil, err
@@ -52,6 +53,9 @@ func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.
 	}
 	resp.Errors = append(resp.Errors, s.alarmTexts()...)
 	if x.GetWanted() {
+		if !wire.MayReadHash(ctx, &s.caps) {
+			st.Hash = 0
+		}
 		extension.Set(resp, statusFields(&st))
 	}
 	return resp, nil

@@ -82,7 +82,15 @@ func (a *api) status(ctx context.Context, _ *wire.None) (s wire.Status, err erro
 	if err != nil {
 		return s, err
 	}
-	return wire.FromOverview(&o), nil
+	s = wire.FromOverview(&o) // compares the hashes
+	if !wire.MayReadHash(ctx, &a.caps) {
+		for _, m := range s.Members {
+			if m.Report != nil {
+				m.Report.Hash = "0"
+			}
+		}
+	}
+	return s, nil
 }
 
 func (a *api) members(ctx context.Context, _ *wire.None) (wire.Members, error) {
