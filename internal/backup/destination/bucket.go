@@ -27,6 +27,9 @@ type bucket struct {
 
 // AtAWS reports whether s is a bucket, and whether its server belongs to AWS.
 func AtAWS(s Store) (isBucket, atAWS bool) {
+	if d, ok := s.(*deadlineStore); ok {
+		s = d.store
+	}
 	b, isBucket := s.(*bucket)
 	return isBucket, isBucket && strings.HasSuffix(strings.TrimSuffix(b.core.EndpointURL().Hostname(), ".cn"), ".amazonaws.com")
 }
@@ -116,6 +119,7 @@ func (b *bucket) List(ctx context.Context, dir, after string) (objects []Object,
 		if info.Err != nil {
 			return nil, b.explain(info.Err)
 		}
+		noteProgress(ctx, 0)
 		objects = append(objects, Object{Name: strings.TrimPrefix(info.Key, b.prefix), Size: info.Size})
 	}
 	return objects, ctx.Err() // the iterator ends silently if ctx ends

@@ -95,7 +95,7 @@ func TestStores(t *testing.T) {
 	must(t, err)
 	server := fakes3.Start(t, false)
 	must(t, put(t, open(t, server, "my prod2", Options{}), "a/log/1", []byte("of a prefix that starts equally")))
-	for _, s := range []Store{dir, open(t, server, "/my prod//", Options{})} {
+	for _, s := range []Store{dir, WithDeadlines(&directory{root: t.TempDir()}, time.Hour), open(t, server, "/my prod//", Options{})} {
 		checkNames(t, s, "", "")
 		for name, size := range map[string]int{"a/log/1": 1, "a/log/2": partSize, "a/full/1": partSize + 1, "b/log/1": smallObject + 1} {
 			must(t, put(t, s, name, randomBytes(size)))
@@ -312,4 +312,17 @@ func TestConfiguredEndpointIsKept(t *testing.T) {
 			t.Errorf("with the endpoint %s, requests go to %s", host, u.Host)
 		}
 	}
+}
+
+// Only the entries that readDir returns stay in memory.
+func TestOldUploadsAreDroppedWhileListing(t *testing.T) {
+	d := &directory{root: t.TempDir()}
+	must(t, put(t, d, "a/log/0000", nil))
+	for i := 1; i < 2100; i++ {
+		must(t, os.WriteFile(d.path(fmt.Sprintf("a/log/%04d", i)), nil, 0o600))
+	}
+	if entries, err := d.readDir(t.Context(), "a/log/", "a/log/1999"); len(entries) != 100 || err != nil {
+		t.Errorf("got %d entries and the error %v, want 100", len(entries), err)
+	}
+	checkNames(t, d, "", "a/log/2097", "a/log/2098", "a/log/2099")
 }

@@ -112,8 +112,35 @@ func (d *directory) Get(_ context.Context, name string) (io.ReadCloser, error) {
 // stays fast even with a wrong destination, such as /.
 const maxDepth = 2
 
+// readDir returns the entries of dir, except the files whose names do not sort after the last
+// argument. It reads in batches, because years of uploads would not fit in the memory of a member.
+func (d *directory) readDir(ctx context.Context, dir, after string) (entries []fs.DirEntry, err error) {
+	const batchSize = 1000
+	f, err := os.Open(d.path(dir))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	for ctx.Err() == nil {
+		batch, err := f.ReadDir(batchSize)
+		if err == io.EOF {
+			return entries, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		noteProgress(ctx, 0)
+		for _, e := range batch {
+			if !e.Type().IsRegular() || dir+e.Name() > after {
+				entries = append(entries, e)
+			}
+		}
+	}
+	return nil, ctx.Err()
+}
+
 func (d *directory) List(ctx context.Context, dir, after string) (objects []Object, err error) {
-	entries, err := os.ReadDir(d.path(dir))
+	entries, err := d.readDir(ctx, dir, after)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -125,8 +152,8 @@ func (d *directory) List(ctx context.Context, dir, after string) (objects []Obje
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		beforeStart := e.Type().IsRegular() && name <= after
-		if beforeStart || name == "lost+found" {
+		noteProgress(ctx, 0)
+		if name == "lost+found" {
 			continue
 		}
 		info, err := os.Stat(d.path(name))
