@@ -20,6 +20,7 @@ import (
 //   - KeepForever bool: Whether no backup is ever deleted.
 //   - Paused bool: Whether the schedule waits for a confirmation after a restore or a recovery.
 //   - Members []BackupMember
+//   - Warnings []string: One text for each branch of backups with changes that the cluster lacks.
 type BackupSchedule = wire.BackupSchedule
 
 // BackupMember describes whether a member can use the storage location of the scheduled backups.

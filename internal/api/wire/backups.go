@@ -140,6 +140,22 @@ func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	return append(notes, ignoredSettings(o)...)
 }
 
+// newerBackups returns one finding for each branch of backups with changes that the cluster lacks.
+func newerBackups(o *kv.Overview) (all []kv.Finding) {
+	for _, m := range o.Members {
+		if m.Report == nil || m.Report.Figures.Backups.Newer.Branch == "" {
+			continue
+		}
+		b := m.Report.Figures.Backups.Newer
+		problem := fmt.Sprintf("the backups %s have changes until %s UTC that this cluster lacks, so writes may be lost",
+			b.Branch, b.Until.UTC().Format(time.DateTime))
+		next := fmt.Sprintf("read them with 'concord backup dump %s --cluster-id %s', and see 'concord manual guides/repair'",
+			b.Destination, b.Branch)
+		all = append(all, kv.NewFinding("lost_writes", "backups "+b.Branch, problem, next))
+	}
+	return kv.MergeFindings(all)
+}
+
 // otherDestination returns a warning if a member is not configured with the given backup destination, and otherwise "". Backups to this
 // destination would stop if that member became the leader.
 func otherDestination(o *kv.Overview, destination string) string {

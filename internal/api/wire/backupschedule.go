@@ -40,6 +40,7 @@ type BackupSchedule struct {
 	KeepForever    bool           `json:"keep_forever" doc:"Whether no backup is ever deleted."`
 	Paused         bool           `json:"paused" doc:"Whether the schedule waits for a confirmation after a restore or a recovery."`
 	Members        []BackupMember `json:"members"`
+	Warnings       []string       `json:"warnings,omitempty" doc:"One text for each branch of backups with changes that the cluster lacks."`
 }
 
 // The values of [BackupMember.Test].
@@ -108,10 +109,14 @@ func ToBackupChange(c *BackupScheduleChange) kv.BackupScheduleChange {
 // FromBackupSchedule returns the JSON form of a backup schedule. For each member in o, it includes the result of the member's test
 // of the backup destination.
 func FromBackupSchedule(s *kv.StoredBackupSchedule, o *kv.Overview) BackupSchedule {
+	var warnings []string
+	for _, f := range newerBackups(o) {
+		warnings = append(warnings, f.String())
+	}
 	return BackupSchedule{
 		Destination: s.Destination, Recipients: append([]string{}, s.Recipients...), IntervalMillis: s.Interval.Milliseconds(),
 		KeepAllMillis: s.KeepAll.Milliseconds(), KeepDaily: s.KeepDaily, KeepWeekly: s.KeepWeekly, KeepMonthly: s.KeepMonthly,
-		KeepForever: s.KeepForever, Paused: s.Paused, Members: backupMembers(s, o),
+		KeepForever: s.KeepForever, Paused: s.Paused, Members: backupMembers(s, o), Warnings: warnings,
 	}
 }
 

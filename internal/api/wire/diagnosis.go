@@ -22,6 +22,7 @@ var GetDiagnosis = Endpoint[None, kv.Diagnosis]{
 
 // SettingFindings reports backup problems, and settings whose values differ between members.
 func SettingFindings(o *kv.Overview) (all []kv.Finding) {
+	all = newerBackups(o)
 	for _, note := range backupNotes(fromBackups(o, time.Now()), o) {
 		problem, next, _ := strings.Cut(note, "; ")
 		subject, _, _ := strings.Cut(problem, ":")

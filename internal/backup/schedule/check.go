@@ -18,9 +18,6 @@ const (
 	// While the cluster has no new log entries to back up, the interval between checks of the stored backups is idleChecks times as
 	// long.
 	idleChecks = 3
-	// comparedObjects is how many recent log backups are compared with the local Raft log to detect a divergence. One is not enough,
-	// because diverged logs can have identical entries, such as the first entry of a term.
-	comparedObjects = 8
 )
 
 // checkState is the state of a periodic check on the leader. The check verifies that the current data could be restored from the stored
@@ -47,12 +44,15 @@ func (t *term) list(ctx context.Context) error {
 		return err
 	}
 	s := branches.Latest()
+	if err := t.recallNewer(ctx, branches); err != nil {
+		return err
+	}
 	t.listed = true
 	t.branch = s.Branch
 	t.checks = checkState{last: time.Now(), sizes: map[string]int64{}}
 	base, verified := s.NewestVerified()
 	switch {
-	case t.diverges(s, now.Index):
+	case diverges(t.member, s, now.Index):
 		t.startBranch(branches)
 		return nil
 	case !verified:
@@ -62,7 +62,7 @@ func (t *term) list(ctx context.Context) error {
 	t.verified = base
 	t.inspection.inherited = base
 	t.uploaded, t.logBytes = s.End(base)
-	t.linked = t.uploaded.Sum != 0 && t.uploaded.Sum == t.entrySum(t.uploaded.Last)
+	t.linked = t.uploaded.Sum != 0 && t.uploaded.Sum == entrySum(t.member, t.uploaded.Last)
 	cause := t.defect(s)
 	switch {
 	case cause != nil:
@@ -106,7 +106,7 @@ func (t *term) check(ctx context.Context) error {
 	// Check whether the copy of this cluster has stopped storing backups here. Only then does this cluster start a new series of
 	// backups (a branch). Two running clusters would take turns starting new branches forever.
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
-	if t.diverges(s, now.Index) || copyStopped {
+	if diverges(t.member, s, now.Index) || copyStopped {
 		t.startBranch(branches)
 		t.result(ctx, sharing, nil)
 		return nil
@@ -121,21 +121,6 @@ func (t *term) check(ctx context.Context) error {
 	}
 	t.result(ctx, sharing, shared)
 	return nil
-}
-
-// diverges reports whether the backups in s come from a different Raft log than this member's. A backup that goes beyond the commit
-// index counts as diverged.
-//
-// The caller must read the commit index after listing the backups. Otherwise, a backup stored in between would seem to diverge.
-func (t *term) diverges(s *series.Series, committed uint64) bool {
-	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
-	return slices.ContainsFunc(recent, func(o series.Object) bool {
-		if o.Last > committed {
-			return true
-		}
-		sum := t.entrySum(o.Last)
-		return sum != o.Sum && sum != 0 && o.Sum != 0
-	})
 }
 
 // defect returns an error if a backup file that a restore needs is missing, damaged, or encrypted with outdated keys.
@@ -170,6 +155,7 @@ func (t *term) defect(s *series.Series) error {
 // startBranch makes the leader write all further backups under a new branch number (see [series.Branches]), so that a restore never
 // combines backups from two Raft logs that have diverged.
 func (t *term) startBranch(branches series.Branches) {
+	reportNewer(t.member, t.Store, branches.Latest(), time.Now())
 	t.branch = max(t.branch, branches.Latest().Branch) + 1
 	t.linked = false
 	t.uploaded = series.Object{}

@@ -39,7 +39,10 @@ func (t *term) fullDue() bool {
 // startFull reuses that snapshot.
 func (t *term) startFull(ctx context.Context) {
 	o := t.full.failed
-	if o.Last < t.needed || time.Since(o.To).Abs() > t.snapshotAge() {
+	// A further snapshot would let the member truncate the log entries that await their upload.
+	entriesWait := t.linked && t.report.fails(uploading)
+	outdated := time.Since(o.To).Abs() > t.snapshotAge() && !entriesWait
+	if o.Last < t.needed || outdated {
 		o = series.Object{}
 	}
 	o.Branch = t.branch
@@ -127,6 +130,6 @@ func (t *term) takeSnapshot(ctx context.Context, branch int) (o series.Object, e
 	at := t.marks.timeOf(meta.Index, began, after)
 	return series.Object{
 		Cluster: t.cluster, Branch: branch, Full: true, Last: meta.Index, Term: t.number, From: at, To: at,
-		Sum: t.entrySum(meta.Index), Keys: t.keys,
+		Sum: entrySum(t.member, meta.Index), Keys: t.keys,
 	}, nil
 }

@@ -41,7 +41,7 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 		}
 		p := m.probe(&cfg, marker, fmt.Sprint(m.stored.Version))
 		p.onlyMarkers = time.Now().Before(nextWrite)
-		markers, err := m.attempt(ctx, p, cfg.maxPause()/2)
+		markers, err := m.attempt(ctx, p, cfg.patience())
 		if ctx.Err() != nil || errors.Is(err, errReplaced) {
 			return
 		}

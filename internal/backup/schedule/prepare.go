@@ -76,6 +76,9 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 			"earlier backups are encrypted for other recipients than this schedule has; nothing was changed"),
 			"specify the recipients (--recipient) or no encryption (--no-encryption), and check the retention")
 	}
+	if old.Paused {
+		r.compareWithBackups(ctx, cfg.Store)
+	}
 	if next.Marker == "" && !destination.IsURL(next.Destination) {
 		next.Marker = markers[0]
 	}

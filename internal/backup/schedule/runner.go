@@ -150,10 +150,11 @@ func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err
 		// Never quote the invalid public key (the recipient) in the error. The user may have entered a private key by mistake.
 		return cfg, fmt.Errorf("invalid recipient: %w", err)
 	}
-	cfg.Store, err = r.Open(s.Destination)
+	store, err := r.Open(s.Destination)
 	if err != nil {
 		return cfg, fmt.Errorf("invalid destination: %w", err)
 	}
+	cfg.Store = destination.WithDeadlines(store, cfg.patience())
 	// Fail if the bucket is on another S3 server, but this member's settings point to AWS. At AWS, a stranger may own a bucket with the
 	// same name, and would receive the backups.
 	if _, atAWS := destination.AtAWS(cfg.Store); atAWS && otherServer {

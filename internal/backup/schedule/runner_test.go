@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -355,5 +356,49 @@ func TestRunnerUploadsBeforeStop(t *testing.T) {
 		cancel()
 		group.Wait()
 		f.checkRevision(time.Time{}, last)
+	})
+}
+
+// frozenStore blocks writes like a frozen file system, which ignores the context.
+type frozenStore struct {
+	destination.Store
+	frozen atomic.Bool
+}
+
+func (s *frozenStore) Put(ctx context.Context, name string, write func(io.Writer) error) error {
+	for s.frozen.Load() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	return s.Store.Put(ctx, name, write)
+}
+
+func TestHungUploadIsReportedAndDoesNotDelayStop(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		store := &frozenStore{Store: f.store.Store}
+		defer time.Sleep(time.Second) // the abandoned call returns
+		defer store.frozen.Store(false)
+		own := f.settings()
+		own.Interval = time.Hour
+		f.startRunner(0, own, store)
+		f.await()
+		store.frozen.Store(true)
+		last := f.put("a", "1")
+		time.Sleep(10 * f.cfg.UploadInterval)
+		if got := f.status(0).Problem; !strings.HasPrefix(got, "backups fail") || !strings.Contains(got, "does not respond") {
+			t.Errorf("got the problem %q, want a destination that does not respond", got)
+		}
+		store.frozen.Store(false)
+		f.await()
+		f.awaitNotes()
+		f.checkRevision(time.Time{}, last)
+
+		store.frozen.Store(true)
+		f.put("a", "2")
+		time.Sleep(2 * f.cfg.UploadInterval)
+		began := time.Now()
+		f.stop[0]()
+		if got := time.Since(began); got > time.Second {
+			t.Errorf("the stop took %v, want at most 1s", got)
+		}
 	})
 }

@@ -43,6 +43,10 @@ type Member interface {
 	StateHash(ctx context.Context) (index, hash uint64, err error)
 	// Entries returns log entries; see [wal.Log.Entries].
 	Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error)
+	// Term returns the term of a log entry; see [wal.Log.Term].
+	Term(index uint64) (uint64, error)
+	// SetNewer makes the member report backups with changes that the cluster lacks, until end.
+	SetNewer(b kv.NewerBackups, end time.Time)
 	// BackupEnded reports a full backup to the observers of the member.
 	BackupEnded(observe.Backup)
 	// SetStats sets the backup statistics that the member shows in its status and its metrics.
@@ -78,6 +82,9 @@ func (c *Config) firstPause() time.Duration { return c.UploadInterval / 2 }
 
 // maxPause returns the longest delay between two retries of a failing backup task. With the default UploadInterval, it is 1 minute.
 func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
+
+// patience is the time without progress after which the destination counts as hung: 30 seconds.
+func (c *Config) patience() time.Duration { return c.UploadInterval * 3 }
 
 // idleInterval is the time between two uploads to the backup destination while the cluster has no new log entries: 5 minutes.
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }

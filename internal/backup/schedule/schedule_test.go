@@ -349,3 +349,23 @@ func TestMarksAreBounded(t *testing.T) {
 		}
 	}
 }
+
+// A full backup falls due during an outage that is longer than snapshotAge.
+func TestRetriesOfFullBackupKeepEntriesThatAwaitUpload(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.cfg.Interval = f.cfg.maxPause()
+		f.run(0)
+		f.await()
+		f.store.down.Store(true)
+		want := f.put("k", "during")
+		time.Sleep(f.cfg.UploadInterval)
+		at := time.Now()
+		for i := range 30 {
+			time.Sleep(f.cfg.snapshotAge() / 10)
+			f.put("k", fmt.Sprint(i))
+		}
+		f.store.down.Store(false)
+		f.await()
+		f.checkRevision(at, want)
+	})
+}

@@ -156,8 +156,8 @@ func (t *term) upload(ctx context.Context) {
 }
 
 // entrySum returns the checksum of a log entry, or 0 if the log does not have it.
-func (t *term) entrySum(index uint64) uint32 {
-	entries, err := t.member.Entries(index, index+1, 0)
+func entrySum(member Member, index uint64) uint32 {
+	entries, err := member.Entries(index, index+1, 0)
 	if err != nil {
 		return 0
 	}
@@ -181,7 +181,7 @@ func (t *term) uploadLog(ctx context.Context) error {
 	marks := t.marks.following(t.uploaded, last)
 	o := series.Object{
 		Cluster: t.cluster, Branch: t.branch, First: t.uploaded.Last + 1, Last: last.Index, Term: t.number, From: marks[0].Time, To: last.Time,
-		Sum: t.entrySum(last.Index), Keys: t.keys,
+		Sum: entrySum(t.member, last.Index), Keys: t.keys,
 	}
 	var readErr error // the compression and the destination do not wrap errors
 	read := func(lo, hi uint64) (entries []wal.Entry, err error) {

@@ -49,7 +49,7 @@ const MaxSilence = 10 * time.Minute
 // Series in b must contain a backup.
 func (b Branches) At(at time.Time) (*Series, error) {
 	i := len(b) - 1
-	for i > 0 && !at.IsZero() && b[i].start().After(at) {
+	for i > 0 && !at.IsZero() && b[i].Start().After(at) {
 		i--
 	}
 	s := b[i]
@@ -71,7 +71,7 @@ func (b Branches) At(at time.Time) (*Series, error) {
 
 // overlaps reports whether the backups in s began before those of an earlier Series had ended. If so, two copies of the cluster ran at
 // the same time.
-func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
+func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.Start()) }
 
 // Since returns the given Series of backups and all later ones, in two lists. A Series that a clone of the cluster wrote while the
 // original was running is in copies. The others are in sequence.
@@ -92,8 +92,8 @@ func (b Branches) Since(first *Series) (sequence, copies Branches) {
 // ID returns CLUSTER.BRANCH.
 func (s *Series) ID() string { return fmt.Sprintf("%v.%d", s.Cluster, s.Branch) }
 
-// start returns the time of the first object.
-func (s *Series) start() time.Time {
+// Start returns the time of the first object. s must not be empty.
+func (s *Series) Start() time.Time {
 	if len(s.Fulls) == 0 {
 		return s.Logs[0].From
 	}
@@ -106,8 +106,8 @@ func (s *Series) start() time.Time {
 // Follows reports whether this cluster's backups start after those of the earlier cluster have ended, as after a restore. An overlap
 // shorter than MaxSilence is tolerated.
 func (b Branches) Follows(earlier Branches) bool {
-	began := b[0].start()
+	began := b[0].Start()
 	earlierEnd := earlier.Latest().Newest().To
-	isNewer := began.After(earlier[0].start()) && b.Latest().Newest().To.After(earlierEnd)
+	isNewer := began.After(earlier[0].Start()) && b.Latest().Newest().To.After(earlierEnd)
 	return isNewer && earlierEnd.Sub(began) < MaxSilence
 }

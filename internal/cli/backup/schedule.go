@@ -154,6 +154,9 @@ func runSchedule(ctx context.Context, env *cmdutil.Env, c *client.Client, change
 	} else {
 		err = printSchedule(env.Out, &s)
 	}
+	for _, warning := range s.Warnings {
+		fmt.Fprintln(env.Err, "warning:", output.OneLine(warning))
+	}
 	if err == nil && changes && hasTest(&s, wire.TestFailed) {
 		return clierr.WithHint(errors.New("the schedule is stored, but not every member can use the destination"),
 			"Backups stop while such a member is the leader. Correct its settings or its mount, and repeat the command.")

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/stats"
@@ -44,6 +45,7 @@ type Host struct {
 	DiskReserve func() int64
 
 	stats     atomic.Pointer[kv.BackupStats]
+	newer     atomic.Pointer[newerReport]
 	scheduler atomic.Pointer[Scheduler]
 }
 
@@ -96,6 +98,9 @@ func (h *Host) Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error) {
 	return h.Log.Entries(lo, hi, maxBytes)
 }
 
+// Term returns the term of a log entry; see [wal.Log.Term].
+func (h *Host) Term(index uint64) (uint64, error) { return h.Log.Term(index) }
+
 // SendTo writes a snapshot file to w.
 func (h *Host) SendTo(index uint64, w io.Writer) error {
 	// snapshotReleaser aborts the transfer if the disk is full and the snapshot has been deleted. This closes the file, which would
@@ -146,10 +151,23 @@ func (h *Host) BackupEnded(b observe.Backup) {
 // SetStats sets the value of [kv.Stats.Backups].
 func (h *Host) SetStats(s kv.BackupStats) { h.stats.Store(&s) }
 
+type newerReport struct {
+	backups kv.NewerBackups
+	end     time.Time
+}
+
+// SetNewer sets the value that [kv.BackupStats.Newer] has until end.
+func (h *Host) SetNewer(b kv.NewerBackups, end time.Time) {
+	h.newer.Store(&newerReport{backups: b, end: end})
+}
+
 // Stats returns the statistics that were last passed to SetStats. The field Failure is set only on the leader.
 func (h *Host) Stats() (s kv.BackupStats) {
 	if last := h.stats.Load(); last != nil {
 		s = *last
+	}
+	if newer := h.newer.Load(); newer != nil && time.Now().Before(newer.end) {
+		s.Newer = newer.backups
 	}
 	if _, term := h.Leads(); term == 0 {
 		s.Failure = ""

@@ -1,0 +1,102 @@
+package schedule
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// comparedObjects is how many recent uploads are compared with the log. One is not enough,
+	// because diverged logs can have identical entries, such as the first entry of a term.
+	comparedObjects = 8
+	// reportPeriod is how long the status reports backups with changes that the cluster lacks.
+	reportPeriod = 24 * time.Hour
+	// recallLimit is the age of a branch after which a new leader no longer reports it. With a
+	// short retention, the following branch always looks new, and the report would never end.
+	recallLimit = 7 * 24 * time.Hour
+)
+
+// diverges reports whether the backups in s come from another log than that of member. A backup
+// that goes beyond the commit index counts as diverged.
+//
+// The caller must read the commit index after listing the backups. Otherwise, a backup stored in
+// between would seem to diverge.
+func diverges(member Member, s *series.Series, committed uint64) bool {
+	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
+	return slices.ContainsFunc(recent, func(o series.Object) bool {
+		if o.Last > committed {
+			return true
+		}
+		if sum := entrySum(member, o.Last); sum != 0 && o.Sum != 0 {
+			return sum != o.Sum
+		}
+		// A recovery takes the index of the first lost entry, and leaves only a term there. No
+		// leader uploads an entry of a later term than its own.
+		term, err := member.Term(o.Last)
+		return err == nil && !o.Full && term > o.Term
+	})
+}
+
+// reportNewer shows in the status that the cluster lacks the last changes of s.
+func reportNewer(member Member, store destination.Store, s *series.Series, detected time.Time) {
+	member.SetNewer(kv.NewerBackups{Destination: store.String(), Branch: s.ID(), Until: s.Newest().To}, detected.Add(reportPeriod))
+}
+
+// recallNewer continues the report of an earlier leader that has recently started a branch.
+func (t *term) recallNewer(ctx context.Context, branches series.Branches) error {
+	current := branches.Latest()
+	if current.Branch == 0 || time.Since(current.Start()) > reportPeriod {
+		return nil
+	}
+	branches, err := series.ListRecent(ctx, t.Store, t.cluster, current.Branch-1)
+	if err != nil {
+		return err
+	}
+	previous := branches.Get(current.Branch - 1)
+	if !previous.Empty() && time.Since(previous.Newest().To) < recallLimit {
+		reportNewer(t.member, t.Store, previous, current.Start())
+	}
+	return nil
+}
+
+// compareWithBackups reports newer backups before a paused schedule resumes, so that the response
+// to the confirmation names them. It ignores errors, because the leader repeats the comparison.
+func (r *Runner) compareWithBackups(ctx context.Context, store destination.Store) {
+	cluster, _ := r.Host.Leads()
+	branches, err := series.ListRecent(ctx, store, kv.ClusterID(cluster), math.MaxInt)
+	if err != nil {
+		return
+	}
+	committed, _, err := r.Host.StateHash(ctx)
+	if err == nil && diverges(r.Host, branches.Latest(), committed) {
+		reportNewer(r.Host, store, branches.Latest(), time.Now())
+	}
+}
+
+// LastRestorable returns the object with the newest state of a cluster that the destination of s
+// can restore. It reads only names, and needs no running member.
+func LastRestorable(ctx context.Context, s kv.StoredBackupSchedule, o destination.Options, cluster kv.ClusterID) (series.Object, error) {
+	r := Runner{Open: func(location string) (destination.Store, error) { return destination.Open(location, o) }}
+	otherServer := takeServerMarker(&s)
+	cfg, err := r.config(&s.BackupSchedule, otherServer)
+	if err != nil {
+		return series.Object{}, err
+	}
+	branches, err := series.ListRecent(ctx, cfg.Store, cluster, math.MaxInt)
+	if err != nil {
+		return series.Object{}, err
+	}
+	base, verified := branches.Latest().NewestVerified()
+	if !verified {
+		return series.Object{}, fmt.Errorf("this machine finds no verified backup of cluster %v there", cluster)
+	}
+	end, _ := branches.Latest().End(base)
+	return end, nil
+}

@@ -1,0 +1,65 @@
+package schedule
+
+import (
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/kv"
+)
+
+func (f *fixture) checkLosses(want ...string) {
+	f.t.Helper()
+	o, err := f.leader().Overview(f.t.Context())
+	must(f.t, err)
+	var got []string
+	for _, finding := range wire.SettingFindings(&o) {
+		if finding.Kind == "lost_writes" {
+			got = append(got, finding.Subject)
+		}
+	}
+	if !slices.Equal(got, want) {
+		f.t.Errorf("got lost writes in %q, want %q", got, want)
+	}
+}
+
+func TestNewerBackupsAreReportedForOneDay(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.moveLeader(0)
+		f.run(0, 1, 2)
+		f.await()
+		f.put("a", "1")
+		f.await()
+		f.checkLosses()
+		lost := f.series()
+		ahead := lost.Newest()
+		ahead.Last += 50
+		f.plant(ahead)
+		f.until("the next branch", func() bool { return f.series().Branch == 1 })
+		f.await()
+		f.checkLosses("backups " + lost.ID())
+
+		f.moveLeader(1)
+		f.await()
+		f.checkLosses("backups " + lost.ID())
+		if got := f.Node(1).Figures().Backups.Newer.Branch; got != lost.ID() {
+			t.Errorf("the next leader reports %q, want %q", got, lost.ID())
+		}
+
+		f.stop[1]()
+		first := f.series().Fulls[0]
+		aged := first
+		aged.To = first.To.Add(5*time.Second - reportPeriod)
+		for _, suffix := range []string{"", series.ChecksumSuffix} {
+			must(t, os.Rename(f.path(first)+suffix, f.path(aged)+suffix))
+		}
+		f.run(1)
+		time.Sleep(6 * time.Second)
+		if got := f.Node(1).Figures().Backups.Newer; got != (kv.NewerBackups{}) {
+			t.Errorf("after a day, the leader reports %+v, want nothing", got)
+		}
+	})
+}
