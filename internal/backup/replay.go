@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 
 	"go.etcd.io/raft/v3/confchange"
 	"go.etcd.io/raft/v3/raftpb"
@@ -145,6 +146,17 @@ func (s *State) Hash() (index, hash uint64) { return s.machine.Hash() }
 
 // Status returns the revision and the size of the state.
 func (s *State) Status() kv.Status { return s.machine.Status() }
+
+// MemberNames returns the sorted names of the members.
+func (s *State) MemberNames() (names []string) {
+	for _, m := range s.machine.Members() {
+		if m.Name != "" {
+			names = append(names, m.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
 
 // View returns a view of the keys. The caller must close the view before closing s.
 func (s *State) View() kv.StoreView { return s.machine.StoreView() }

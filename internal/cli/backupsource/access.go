@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,10 +22,12 @@ import (
 // Machine describes the host on which 'concord init --start' restores a backup. After the restore, that command creates an access token
 // with the role root for this host.
 type Machine struct {
-	// Keys contains the fingerprints of the cluster secrets and CA keys that were found in KeysDir. It is nil if
-	// the machine has created new keys.
-	Keys    [][sha256.Size]byte
-	KeysDir string
+	// Secrets and Authorities contain the fingerprints of the keys that were found in KeysDir. They
+	// are nil if the machine has created new keys.
+	Secrets, Authorities [][sha256.Size]byte
+	KeysDir              string
+	// ReplaceSecret durably replaces the secrets from KeysDir by a new one.
+	ReplaceSecret func() error
 	// Token is the root token found in KeysDir, or "". If the backup contains this token, KeysDir belongs to the backed-up cluster.
 	Token string
 	// Pod is true for a restore in a Kubernetes pod. A pod does not generate a root token. It registers the token from its Kubernetes
@@ -126,8 +129,12 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		report.list("This access is newer than the restored state, and no longer works; a restore with --newest-access keeps it:",
 			slices.DeleteFunc(lacking, func(line string) bool { return slices.Contains(listed, line) }))
 	}
-	if ending.Machines {
+	switch {
+	case ending.Machines:
 		fmt.Fprintln(report, "Each other machine needs a new root token: run 'concord join' there with a new join token.")
+	case o.Machine != nil && !o.Machine.Pod:
+		fmt.Fprintf(report, "The backup has the members %s. A machine that joined after the backup has no valid root token: "+
+			"stop its member, and run 'concord join' there with a new join token.\n", output.OneLine(strings.Join(state.MemberNames(), ", ")))
 	}
 	report.listCredentials(state, known)
 	if o.Machine != nil {
@@ -291,17 +298,23 @@ func (r *accessReport) finish(stderr io.Writer, dir string) error {
 }
 
 func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
-	if state.Retired(m.Keys) {
+	if state.Retired(m.Authorities) {
 		return clierr.WithHint(kv.Errorf(kv.FailedPrecondition,
 			"the cluster has replaced the keys in %s, and a removed machine may have them; nothing was restored", m.KeysDir),
 			"Put the current files secret, ca.pem and ca.key there, or empty the directory to create new keys.")
 	}
-	if len(m.Keys) > 2 { // more than one secret and one authority
+	// During a planned replacement, the secret is retired while clients still need the authority.
+	if state.Retired(m.Secrets) {
+		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete; using the saved authority and a new secret. "+
+			"Run 'concord join' on each other machine, and then 'concord cluster rotate-keys' again, with --now if a key was stolen.")
+		return m.ReplaceSecret()
+	}
+	if len(m.Secrets) > 1 || len(m.Authorities) > 1 {
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
 	// Warn whenever the restore reuses an existing cluster secret and CA key, because they may have been rotated since. The backup
 	// cannot rule this out: it lacks later rotations, and those made at an old feature level.
-	if m.Keys != nil {
+	if m.Secrets != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -168,10 +169,12 @@ func (o *Options) OpenSeries(
 	return &series.Reader{Store: store, Series: s, Keys: keys, Progress: count}, count, nil
 }
 
-// WarnAboutBranch warns the user if the cluster was restarted from old data after it made the backups in s; see [series.Branches].
+// WarnAboutBranch warns if another branch follows s; see [series.Branches]. It names only the next
+// one, because a later branch can continue s, after a copy of the cluster has stopped.
 func WarnAboutBranch(stderr io.Writer, b series.Branches, s *series.Series) {
-	if latest := b.Latest(); s != latest {
-		fmt.Fprintf(stderr, "warning: %s does not continue %s: it started with an old copy of the data, and lacks the last changes before %s\n",
-			latest.ID(), s.ID(), FormatTime(s.Newest().To))
+	next := slices.IndexFunc(b, func(other *series.Series) bool { return other.Branch > s.Branch })
+	if next >= 0 {
+		fmt.Fprintf(stderr, "warning: %s does not continue %s, and lacks its last changes before %s\n",
+			b[next].ID(), s.ID(), FormatTime(s.Newest().To))
 	}
 }

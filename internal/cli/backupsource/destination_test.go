@@ -52,3 +52,17 @@ func TestSelectionInDestination(t *testing.T) {
 		}
 	}
 }
+
+// Branch 1 belongs to a copy, after which the original has continued in branch 2.
+func TestWarningNamesOnlyTheNextBranch(t *testing.T) {
+	var b series.Branches
+	for branch, index := range []uint64{90, 5, 91} {
+		b = append(b, &series.Series{Branch: branch, Fulls: []series.Object{{Full: true, Last: index}}})
+	}
+	var out bytes.Buffer
+	WarnAboutBranch(&out, b, b[0])
+	WarnAboutBranch(&out, b, b[2])
+	if got := out.String(); !strings.Contains(got, b[1].ID()) || strings.Contains(got, b[2].ID()) {
+		t.Errorf("got %q, want only a warning about %s", got, b[1].ID())
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/setup/rotation"
@@ -152,7 +153,12 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	}
 	m.source.Machine = &backupsource.Machine{KeysDir: m.KeysDir()}
 	if keys := &state.Pending.Keys; !state.Pending.NewKeys {
-		m.source.Machine.Keys = rotation.Fingerprints(strings.Split(keys.Secrets, "\n"), keys.Authorities)
+		m.source.Machine.Secrets = rotation.Fingerprints(strings.Split(keys.Secrets, "\n"), "")
+		m.source.Machine.Authorities = rotation.Fingerprints(nil, keys.Authorities)
+		m.source.Machine.ReplaceSecret = func() error {
+			keys.Secrets = secret.New()
+			return m.SaveState(state)
+		}
 		if old, err := profile.Load(m.ProfileFile(state.Cluster)); err == nil && !rotation.Created(keys.Authorities) {
 			m.source.Machine.Token = old.Token
 		}

@@ -135,6 +135,9 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	}
 	if kv.CodeOf(err) == kv.Exists && m.Service {
 		err = fmt.Errorf("%w; if that is the member of this machine, run 'systemctl stop concord' first", err)
+		if m.rejectsProfile(ctx, state) { // waiting for the running member would not help
+			return clierr.WithHint(err, "This machine needs a new root token. Stop its member, and repeat the command.")
+		}
 	}
 	// If no new cluster secret and certificate authority were received, keep the old ones. This member must be able to start even if
 	// all other members are down.
@@ -154,6 +157,17 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		}
 	}
 	return m.saveKeys(state, pending, token)
+}
+
+// rejectsProfile reports whether the member of this machine runs, and rejects the machine's token.
+func (m *machine) rejectsProfile(ctx context.Context, state *setup.State) bool {
+	c, err := m.connect(state, &m.settings)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	_, err = c.ClusterStatus(ctx)
+	return kv.CodeOf(err) == kv.Unauthenticated
 }
 
 // redeem spends one use of the join token to join the cluster. It returns the cluster's response, and the data to save on this machine.
