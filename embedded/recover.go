@@ -2,6 +2,7 @@ package embedded
 
 import (
 	"context"
+	"time"
 
 	"github.com/concord-kv/concord/internal/cli/recovery"
 	"github.com/concord-kv/concord/internal/cli/settings"
@@ -16,6 +17,16 @@ type Recovery struct {
 	Status kv.Status
 	// LastIndex is the index of the last Raft log entry that the recovery keeps.
 	LastIndex kv.Index
+	// LastTerm is the term of that entry. Of several surviving members, recover the one with the
+	// highest LastTerm, and then with the highest LastIndex. The revision does not decide.
+	LastTerm kv.Term
+	// LastWrite is the time of that entry. It is zero below feature level 2.
+	LastWrite time.Time
+	// NewerBackups is the destination of the scheduled backups if they have changes that this
+	// member lacks, and otherwise "". [Restore] keeps these changes.
+	NewerBackups string
+	// BackupsError is the reason why the scheduled backups could not be compared, or nil.
+	BackupsError error
 	// Left is true if this member had left its cluster before the recovery. In that case, the data directory of another member has
 	// newer data.
 	Left bool
@@ -55,12 +66,18 @@ func runRecovery(ctx context.Context, how recovery.Options, opts []Option) (Reco
 		return Recovery{}, explain(err)
 	}
 	how.Secret = s.Cluster.Secret
+	how.Settings = &s
 	r, err := recovery.Run(ctx, dir, how)
 	if err != nil {
 		return Recovery{}, err
 	}
-	return Recovery{
+	result := Recovery{
 		Dir: dir, Status: r.Status, LastIndex: kv.Index(r.Last), Removed: r.Others, Credentials: r.Lines(),
 		Damage: r.Damage, DamagedDir: r.RenamedTo, Left: r.Member.Left,
-	}, nil
+		LastTerm: kv.Term(r.Term), LastWrite: r.LastWrite, BackupsError: r.Backups.Err,
+	}
+	if r.Backups.Newer {
+		result.NewerBackups = r.Backups.Destination
+	}
+	return result, nil
 }

@@ -29,6 +29,13 @@ type Salvaged struct {
 	// Snapshot is the log index of the snapshot that was loaded. Last is the index of the last log
 	// entry that was applied after the snapshot.
 	Snapshot, Last uint64
+	// Term is the term of the entry Last. Of two members, the one with the higher Term, and then
+	// with the higher Last, has all committed entries that the other one has.
+	Term uint64
+	// LastWrite is the leader's time of the last retained entry. It is zero below feature level 2.
+	LastWrite time.Time
+	// Schedule is the backup schedule in the recovered state.
+	Schedule kv.StoredBackupSchedule
 	// Status is the recovered state.
 	Status kv.Status
 	// RenamedTo is the new name of the damaged directory. It is empty in the result of [Inspect].
@@ -124,6 +131,10 @@ func (s *salvage) read() (err error) {
 	}
 	s.done.Status = s.m.Status()
 	s.done.Last = uint64(s.done.Status.Applied)
+	if wall := s.m.Wall(); wall != 0 {
+		s.done.LastWrite = time.UnixMilli(wall)
+	}
+	s.done.Schedule = s.m.BackupSchedule()
 	s.done.Credentials = (&State{machine: s.m}).Credentials()
 	for _, member := range s.m.Members() {
 		if uint64(member.ID) != s.done.Member.ID {
@@ -160,6 +171,7 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 			errors.Join(append(s.done.Damage, kv.ErrCorrupt)...))
 	}
 	s.done.Snapshot = choice.Snapshot.Index
+	defer func() { s.done.Term = state.applier.Snapshot().Term }()
 	hasGap := choice.Snapshot.Index+1 < log.FirstIndex()
 	if logDamage == nil && !hasGap {
 		return state.replay(log, choice.Last, func() {})

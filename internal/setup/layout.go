@@ -70,6 +70,21 @@ func OfService() (l Layout, err error) {
 // SettingsFile returns the path of the settings of the member.
 func (l Layout) SettingsFile() string { return filepath.Join(l.Dir, "concord.yaml") }
 
+// ServiceSettingsOf returns the settings file of the service if dataDir is in the service's default
+// place for data, and otherwise "".
+func ServiceSettingsOf(dataDir string) string {
+	dataDir, _ = filepath.Abs(dataDir) // after an error, Rel fails
+	below, err := filepath.Rel(serviceDataDir, dataDir)
+	if err != nil || !filepath.IsLocal(below) {
+		return ""
+	}
+	file := Layout{Dir: serviceDir}.SettingsFile()
+	if _, err := os.Stat(file); err != nil { // a container uses the same place without this file
+		return ""
+	}
+	return file
+}
+
 // StateFile returns the path of the [State].
 func (l Layout) StateFile() string { return filepath.Join(l.Dir, "setup.json") }
 

@@ -25,7 +25,9 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			"cluster is permanently lost, or if the directory is damaged and no other member has the\n" +
 			"data. The member must be stopped.\n\n" +
 			"Without --yes the command changes nothing. It prints the contents of the directory, what\n" +
-			"would be retained, and what can be lost.\n\n" +
+			"would be retained, and what can be lost. Of several survivors, recover the one whose last\n" +
+			"write has the highest term, and then the highest index. The command also says whether the\n" +
+			"scheduled backups are newer.\n\n" +
 			"If the directory is not damaged, it keeps its cluster ID and member ID, and all other\n" +
 			"members are removed from the cluster. They can join as new members. They may have used\n" +
 			"higher revisions, so the revision increases as after a restore. Only the history, if it is\n" +
@@ -69,14 +71,28 @@ func (r *recoveryResult) json(dir string) map[string]any {
 	for _, m := range r.Others {
 		others = append(others, m.Name)
 	}
-	return map[string]any{
+	result := map[string]any{
 		"data_dir": dir, "done": r.Done, "damage": damage, "removed_members": others, "set_aside": r.RenamedTo,
 		"member": kv.MemberID(r.Member.ID).String(), "cluster": kv.ClusterID(r.Member.ClusterID).String(),
 		"snapshot": r.Snapshot, "log_last": r.Last, "revision": int64(r.Status.Revision), "keys": r.Status.Keys,
 		"tokens": append([]string{}, r.Tokens...), "users": append([]string{}, r.Users...),
 		"issuers": append([]string{}, r.Issuers...), "rules": append([]string{}, r.Rules...),
 		"members_with_leader": r.InState(member.PeerWithLeader), "members_in_unknown_state": r.InState(member.PeerUnknown),
+		"log_term": r.Term,
 	}
+	if !r.LastWrite.IsZero() {
+		result["last_write"] = r.LastWrite.UTC()
+	}
+	switch b := r.Backups; {
+	case b.Destination == "":
+	case b.Err != nil:
+		result["backups"] = map[string]any{"destination": b.Destination, "error": b.Err.Error()}
+	default:
+		result["backups"] = map[string]any{
+			"destination": b.Destination, "newer": b.Newer, "log_term": b.End.Term, "log_last": b.End.Last, "until": b.End.To,
+		}
+	}
+	return result
 }
 
 func (r *recoveryResult) text(dir string) string {
@@ -101,6 +117,7 @@ func (r *recoveryResult) text(dir string) string {
 	for _, d := range r.Damage {
 		fmt.Fprintf(&b, "damage     %v\n", d)
 	}
+	fmt.Fprintf(&b, "last write %s\nbackups    %v\n", recovery.Position(&r.Salvaged), r.Backups)
 	fmt.Fprintf(&b, "retained   snapshot at index %d, log up to index %d: %d keys at revision %d\n", r.Snapshot,
 		r.Last, r.Status.Keys, int64(r.Status.Revision))
 	switch {
@@ -141,6 +158,9 @@ func (r *recoveryResult) text(dir string) string {
 		}
 	default:
 		fmt.Fprintf(&b, "%s now contains a cluster of one member. Start it %s\n", dir, r.startText(name, dir))
+	}
+	if r.Backups.Newer && len(r.InState(member.PeerWithLeader)) == 0 {
+		fmt.Fprintln(&b, recovery.RestoreAdvice)
 	}
 	return b.String()
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/recovery"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -60,6 +61,8 @@ func (p pod) checkOthersAreEmpty(ctx context.Context) error {
 	}
 	return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%s may still have data, and could form a second cluster; nothing was changed",
 		cmdutil.NameList(withData)),
-		fmt.Sprintf("This pod has the revision %d. If the majority cannot return, keep the volume with the highest revision. "+
-			"Delete the other volume claims and their pods, and wait until the new pods run.", found.Status.Revision))
+		fmt.Sprintf("The last write of this pod has %s. Backups: %v. "+
+			"If the majority cannot return, keep the volume with the highest term, and then the highest index. "+
+			"Delete the other volume claims and their pods, and wait until the new pods run.",
+			recovery.Position(&found), recovery.CompareBackups(ctx, dataDir(0), &found, nil)))
 }

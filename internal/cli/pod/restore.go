@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/recovery"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -77,7 +78,7 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 				slices.Reverse(older)
 				from = cmp.Or(slices.DeleteFunc(older, func(dir string) bool { return !hasData(dir) })...)
 			}
-			return p.recover(std, cmp.Or(*chosen, from), dir)
+			return p.recover(cmd.Context(), std, cmp.Or(*chosen, from), dir)
 		})
 	}
 	return cmd
@@ -91,7 +92,7 @@ func hasData(dir string) bool {
 	return dir != "" && len(snapshots) > 0
 }
 
-func (p pod) recover(std cmdutil.Streams, from, dir string) error {
+func (p pod) recover(ctx context.Context, std cmdutil.Streams, from, dir string) error {
 	if !hasData(from) {
 		return errNoData
 	}
@@ -108,6 +109,11 @@ func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 	}
 	fmt.Fprintf(std.Err, "recovered %d keys of revision %d\nRepeat any recent revocation of: %s\n",
 		found.Status.Keys, found.Status.Revision, strings.Join(found.Lines(), ", "))
+	backups := recovery.CompareBackups(ctx, from, &found, nil)
+	fmt.Fprintf(std.Err, "last write: %s\nbackups: %v\n", recovery.Position(&found), backups)
+	if backups.Newer {
+		fmt.Fprintln(std.Err, recovery.RestoreAdvice)
+	}
 	return nil
 }
 

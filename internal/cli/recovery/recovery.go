@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,13 +22,16 @@ type Options struct {
 	KeepRevision bool // do not raise the revision of an undamaged directory
 	// Secret or SecretFile gives the cluster secret, with which Run asks the other members for their leader. Both are optional.
 	Secret, SecretFile string
+	// Settings are those of the member, or nil; see [CompareBackups].
+	Settings *settings.Member
 }
 
 // Result describes a data directory before or after its recovery.
 type Result struct {
 	backup.Salvaged
-	Done   bool               // false if the directory was only inspected
-	states []member.PeerState // the state of each member in Salvaged.Others before the recovery
+	Backups Backups
+	Done    bool               // false if the directory was only inspected
+	states  []member.PeerState // the state of each member in Salvaged.Others before the recovery
 }
 
 // InState returns the sorted names of those members in r.Others that are in the given state. A member without a name is listed by its
@@ -66,6 +70,7 @@ func Run(ctx context.Context, dir string, opts Options) (r Result, err error) {
 	if r.Salvaged, err = backup.Inspect(dir); err != nil {
 		return r, err
 	}
+	r.Backups = CompareBackups(ctx, dir, &r.Salvaged, opts.Settings)
 	cluster := member.ClusterConfig{Name: r.Member.ClusterName, SecretFile: opts.SecretFile, Secret: opts.Secret}
 	if r.states, err = probeMembers(ctx, cluster, r.Status.Cluster, r.Others); err != nil || !opts.Confirmed {
 		return r, err

@@ -116,6 +116,10 @@ type recorder struct {
 	lastAuthor, nextAuthor []byte
 }
 
+// Wall returns the Unix time of the last applied entry in milliseconds, or 0 if it is unknown. Only
+// the goroutine that applies entries may call it.
+func (m *Machine) Wall() int64 { return m.recorder.wall }
+
 // advanceWall updates the state machine's wall clock from the timestamp of a log entry.
 func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 	r := &m.recorder
