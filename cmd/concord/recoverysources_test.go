@@ -22,6 +22,7 @@ func TestRecoveryNamesNewerBackups(t *testing.T) {
 	s.until("early", "backup", "dump", backups)
 	s.check(n1.process.Terminate())
 	s.run(0, `last write term [1-9]\d*, index \d+, at 2.*has nothing that this member lacks`, "", "cluster", "recover", data)
+	s.run(0, `"term": [1-9]`, "", "backup", "verify", backups, "-o", "json")
 	s.check(os.CopyFS(old, os.DirFS(data)))
 
 	n1.start(n1.initArgs()).await("Started n1")
@@ -31,6 +32,7 @@ func TestRecoveryNamesNewerBackups(t *testing.T) {
 	s.check(errors.Join(os.RemoveAll(data), os.Rename(old, data)))
 	s.run(0, "is NEWER than this member.*guides/repair", "", "cluster", "recover", data)
 	s.run(0, `"newer": true.*"last_write"`, "", "cluster", "recover", data, "--yes", "-o", "json")
+	s.run(0, "cannot compare .* another history", "", "cluster", "recover", data)
 
 	branch := backup.ClusterOf(data).String() + ".0"
 	n1.start(n1.initArgs()).await("Started n1")
@@ -41,7 +43,7 @@ func TestRecoveryNamesNewerBackups(t *testing.T) {
 	n1.process.Kill()
 
 	s.check(os.RemoveAll(backups))
-	s.run(0, "backups +cannot read", "", "cluster", "recover", data)
+	s.run(0, "backups +cannot compare", "", "cluster", "recover", data)
 
 	// The log of a deposed leader is longer than the backups, but ends in an earlier term.
 	found, err := backup.Inspect(data)

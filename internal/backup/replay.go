@@ -144,6 +144,9 @@ func (s *State) Apply(entries ...wal.Entry) (err error) {
 // Hash returns the index of the last applied entry, and the state hash.
 func (s *State) Hash() (index, hash uint64) { return s.machine.Hash() }
 
+// Term returns the term of the last applied entry.
+func (s *State) Term() uint64 { return s.applier.Snapshot().Term }
+
 // Status returns the revision and the size of the state.
 func (s *State) Status() kv.Status { return s.machine.Status() }
 

@@ -171,7 +171,7 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 			errors.Join(append(s.done.Damage, kv.ErrCorrupt)...))
 	}
 	s.done.Snapshot = choice.Snapshot.Index
-	defer func() { s.done.Term = state.applier.Snapshot().Term }()
+	defer func() { s.done.Term = state.Term() }()
 	hasGap := choice.Snapshot.Index+1 < log.FirstIndex()
 	if logDamage == nil && !hasGap {
 		return state.replay(log, choice.Last, func() {})

@@ -44,15 +44,14 @@ func (t *term) list(ctx context.Context) error {
 		return err
 	}
 	s := branches.Latest()
-	if err := t.recallNewer(ctx, branches); err != nil {
-		return err
-	}
+	t.recallNewer(ctx, s)
 	t.listed = true
 	t.branch = s.Branch
 	t.checks = checkState{last: time.Now(), sizes: map[string]int64{}}
 	base, verified := s.NewestVerified()
 	switch {
 	case diverges(t.member, s, now.Index):
+		reportNewer(ctx, t.member, t.Store, s, time.Now())
 		t.startBranch(branches)
 		return nil
 	case !verified:
@@ -106,7 +105,11 @@ func (t *term) check(ctx context.Context) error {
 	// Check whether the copy of this cluster has stopped storing backups here. Only then does this cluster start a new series of
 	// backups (a branch). Two running clusters would take turns starting new branches forever.
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
-	if diverges(t.member, s, now.Index) || copyStopped {
+	diverged := diverges(t.member, s, now.Index)
+	if diverged {
+		reportNewer(ctx, t.member, t.Store, s, time.Now())
+	}
+	if diverged || copyStopped {
 		t.startBranch(branches)
 		t.result(ctx, sharing, nil)
 		return nil
@@ -155,7 +158,6 @@ func (t *term) defect(s *series.Series) error {
 // startBranch makes the leader write all further backups under a new branch number (see [series.Branches]), so that a restore never
 // combines backups from two Raft logs that have diverged.
 func (t *term) startBranch(branches series.Branches) {
-	reportNewer(t.member, t.Store, branches.Latest(), time.Now())
 	t.branch = max(t.branch, branches.Latest().Branch) + 1
 	t.linked = false
 	t.uploaded = series.Object{}

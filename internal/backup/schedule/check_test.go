@@ -138,6 +138,12 @@ func TestRunningCopy(t *testing.T) {
 		must(t, os.Rename(f.path(foreign), f.path(silent)))
 		f.until("the next branch", func() bool { return f.series().Branch == 2 })
 		f.awaitHealthy()
+		f.checkLosses()
+		f.stop[0]()
+		f.run(0)
+		f.put("a", "3")
+		f.await()
+		f.checkLosses()
 		f.checkRevision(time.Time{}, f.leader().Status().Revision)
 	})
 }

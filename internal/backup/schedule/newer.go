@@ -44,26 +44,38 @@ func diverges(member Member, s *series.Series, committed uint64) bool {
 	})
 }
 
-// reportNewer shows in the status that the cluster lacks the last changes of s.
-func reportNewer(member Member, store destination.Store, s *series.Series, detected time.Time) {
-	member.SetNewer(kv.NewerBackups{Destination: store.String(), Branch: s.ID(), Until: s.Newest().To}, detected.Add(reportPeriod))
+// previousBranch returns the branch before s. It is empty if there is none or if it cannot be
+// listed, because an old branch must not prevent new backups.
+func previousBranch(ctx context.Context, store destination.Store, s *series.Series) *series.Series {
+	if s.Branch == 0 {
+		return &series.Series{}
+	}
+	branches, _ := series.ListRecent(ctx, store, s.Cluster, s.Branch-1)
+	return branches.Get(s.Branch - 1)
+}
+
+// isCopy reports whether s began while the cluster still wrote the previous branch.
+func isCopy(ctx context.Context, store destination.Store, s *series.Series) bool {
+	return s.Overlaps(previousBranch(ctx, store, s))
+}
+
+// reportNewer shows in the status that the cluster lacks the last changes of s, unless they are
+// those of a copy.
+func reportNewer(ctx context.Context, member Member, store destination.Store, s *series.Series, detected time.Time) {
+	if !isCopy(ctx, store, s) {
+		member.SetNewer(kv.NewerBackups{Destination: store.String(), Branch: s.ID(), Until: s.Newest().To}, detected.Add(reportPeriod))
+	}
 }
 
 // recallNewer continues the report of an earlier leader that has recently started a branch.
-func (t *term) recallNewer(ctx context.Context, branches series.Branches) error {
-	current := branches.Latest()
-	if current.Branch == 0 || time.Since(current.Start()) > reportPeriod {
-		return nil
+func (t *term) recallNewer(ctx context.Context, current *series.Series) {
+	if current.Empty() || time.Since(current.Start()) > reportPeriod {
+		return
 	}
-	branches, err := series.ListRecent(ctx, t.Store, t.cluster, current.Branch-1)
-	if err != nil {
-		return err
-	}
-	previous := branches.Get(current.Branch - 1)
+	previous := previousBranch(ctx, t.Store, current)
 	if !previous.Empty() && time.Since(previous.Newest().To) < recallLimit {
-		reportNewer(t.member, t.Store, previous, current.Start())
+		reportNewer(ctx, t.member, t.Store, previous, current.Start())
 	}
-	return nil
 }
 
 // compareWithBackups reports newer backups before a paused schedule resumes, so that the response
@@ -76,7 +88,7 @@ func (r *Runner) compareWithBackups(ctx context.Context, store destination.Store
 	}
 	committed, _, err := r.Host.StateHash(ctx)
 	if err == nil && diverges(r.Host, branches.Latest(), committed) {
-		reportNewer(r.Host, store, branches.Latest(), time.Now())
+		reportNewer(ctx, r.Host, store, branches.Latest(), time.Now())
 	}
 }
 
@@ -96,6 +108,9 @@ func LastRestorable(ctx context.Context, s kv.StoredBackupSchedule, o destinatio
 	base, verified := branches.Latest().NewestVerified()
 	if !verified {
 		return series.Object{}, fmt.Errorf("this machine finds no verified backup of cluster %v there", cluster)
+	}
+	if isCopy(ctx, cfg.Store, branches.Latest()) {
+		return series.Object{}, series.ErrConcurrent
 	}
 	end, _ := branches.Latest().End(base)
 	return end, nil

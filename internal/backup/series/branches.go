@@ -59,7 +59,7 @@ func (b Branches) At(at time.Time) (*Series, error) {
 		moment = at
 	}
 	for _, earlier := range b[:i] {
-		if s.overlaps(earlier) && moment.Sub(earlier.Newest().To) < MaxSilence {
+		if s.Overlaps(earlier) && moment.Sub(earlier.Newest().To) < MaxSilence {
 			return nil, fmt.Errorf("%w: %s and %s", ErrConcurrent, earlier.ID(), s.ID())
 		}
 	}
@@ -69,9 +69,9 @@ func (b Branches) At(at time.Time) (*Series, error) {
 	return s, nil
 }
 
-// overlaps reports whether the backups in s began before those of an earlier Series had ended. If so, two copies of the cluster ran at
+// Overlaps reports whether the backups in s began before those of an earlier Series had ended. If so, two copies of the cluster ran at
 // the same time.
-func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.Start()) }
+func (s *Series) Overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.Start()) }
 
 // Since returns the given Series of backups and all later ones, in two lists. A Series that a clone of the cluster wrote while the
 // original was running is in copies. The others are in sequence.
@@ -80,7 +80,7 @@ func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	for _, s := range b {
 		switch {
 		case s.Branch <= first.Branch:
-		case slices.ContainsFunc(sequence, s.overlaps):
+		case slices.ContainsFunc(sequence, s.Overlaps):
 			copies = append(copies, s)
 		default:
 			sequence = append(sequence, s)

@@ -95,7 +95,7 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *back
 	s := b.Status()
 	return printer.PrintValue(map[string]any{
 		"destination": r.Store.String(), "cluster": r.Series.Cluster.String(), "time": b.Time.UTC().Format(time.RFC3339Nano),
-		"revision": s.Revision, "keys": s.Keys, "index": index, "hash": strconv.FormatUint(hash, 16),
+		"revision": s.Revision, "keys": s.Keys, "index": index, "term": b.Term(), "hash": strconv.FormatUint(hash, 16),
 	}, fmt.Sprintf("%v is valid: cluster %v at %s has %d keys at revision %d, and the state hash is equal",
 		r.Store, r.Series.Cluster, backupsource.FormatTime(b.Time), s.Keys, s.Revision))
 }

@@ -132,7 +132,7 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	switch {
 	case ending.Machines:
 		fmt.Fprintln(report, "Each other machine needs a new root token: run 'concord join' there with a new join token.")
-	case o.Machine != nil && !o.Machine.Pod:
+	case o.Machine != nil && !o.Machine.Pod && !state.Retired(o.Machine.Secrets):
 		fmt.Fprintf(report, "The backup has the members %s. A machine that joined after the backup has no valid root token: "+
 			"stop its member, and run 'concord join' there with a new join token.\n", output.OneLine(strings.Join(state.MemberNames(), ", ")))
 	}

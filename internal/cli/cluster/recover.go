@@ -138,7 +138,8 @@ func (r *recoveryResult) text(dir string) string {
 			"--peers: no data is lost.\nOtherwise, 'concord cluster recover %s --yes' renames the directory and forms a new cluster from the "+
 			"retained data.\n", dir)
 	case !r.Done && len(r.Damage) > 0:
-		fmt.Fprintf(&b, "Nothing was changed. A backup can contain more data: 'concord backup verify FILE' prints its log index.\n"+
+		fmt.Fprintf(&b, "Nothing was changed. A backup can contain more data: "+
+			"'concord backup verify FILE -o json' prints its term and index.\n"+
 			"'concord cluster recover %s --yes' renames the directory and forms a new cluster from the retained data.\n", dir)
 	case !r.Done && len(r.InState(member.PeerWithLeader)) > 0:
 		b.WriteString("Nothing was changed. The cluster still has a leader, so no recovery is necessary.\n")

@@ -35,7 +35,7 @@ func Position(data *backup.Salvaged) string {
 // Backups is the comparison of the scheduled backups with the data of a surviving member.
 type Backups struct {
 	Destination string        // empty if no scheduled backups are known
-	Err         error         // the reason why the following fields are not set
+	Err         error         // the reason why the comparison has no result
 	End         series.Object // has the newest state that can be restored
 	Newer       bool          // the backups have committed entries that the member lacks
 }
@@ -59,7 +59,15 @@ func CompareBackups(ctx context.Context, dir string, data *backup.Salvaged, s *s
 	defer cancel()
 	b.End, b.Err = schedule.LastRestorable(ctx, stored, s.Backups.StoreOptions(), data.Status.Cluster)
 	// Backups contain only committed entries. A longer log of an earlier term lacks some of them.
-	b.Newer = b.End.Term > data.Term || b.End.Last > data.Last
+	ahead := b.End.Term > data.Term || b.End.Last > data.Last
+	// After an earlier recovery or rollback, the member has writes that the backups lack, even if
+	// its position is lower.
+	wroteLater := data.Term > b.End.Term || data.LastWrite.Sub(b.End.To) > series.MaxSilence
+	if ahead && (stored.Paused || wroteLater) {
+		b.Err = fmt.Errorf("the backups belong to another history, which ends at %s", backupsource.FormatTime(b.End.To))
+		return b
+	}
+	b.Newer = ahead
 	return b
 }
 
@@ -69,9 +77,9 @@ func (b Backups) String() string {
 	end := fmt.Sprintf("term %d, index %d, at %s", b.End.Term, b.End.Last, backupsource.FormatTime(b.End.To))
 	switch {
 	case b.Destination == "":
-		return "this member knows of no schedule; if the cluster had one, compare the time with 'concord backup ls'"
+		return "this member knows of no schedule"
 	case b.Err != nil:
-		return fmt.Sprintf("cannot read %s: %s; compare the time with 'concord backup ls'", place, output.OneLine(b.Err.Error()))
+		return fmt.Sprintf("cannot compare %s: %s; see 'concord manual guides/repair'", place, output.OneLine(b.Err.Error()))
 	case b.Newer:
 		return fmt.Sprintf("%s is NEWER than this member: %s", place, end)
 	}
