@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 
 	"go.etcd.io/raft/v3/confchange"
 	"go.etcd.io/raft/v3/raftpb"
@@ -143,8 +144,22 @@ func (s *State) Apply(entries ...wal.Entry) (err error) {
 // Hash returns the index of the last applied entry, and the state hash.
 func (s *State) Hash() (index, hash uint64) { return s.machine.Hash() }
 
+// Term returns the term of the last applied entry.
+func (s *State) Term() uint64 { return s.applier.Snapshot().Term }
+
 // Status returns the revision and the size of the state.
 func (s *State) Status() kv.Status { return s.machine.Status() }
+
+// MemberNames returns the sorted names of the members.
+func (s *State) MemberNames() (names []string) {
+	for _, m := range s.machine.Members() {
+		if m.Name != "" {
+			names = append(names, m.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
 
 // View returns a view of the keys. The caller must close the view before closing s.
 func (s *State) View() kv.StoreView { return s.machine.StoreView() }
