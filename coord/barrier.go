@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -42,7 +43,7 @@ func (b *Barrier) Release(ctx context.Context) error {
 // Wait blocks until the barrier opens. It returns even if the barrier was open only briefly and is already closed again.
 func (b *Barrier) Wait(ctx context.Context) error {
 	var closedAt kv.Revision // the create revision of the key at the first read
-	return retry.Do(ctx, backoff(), func() error {
+	return retry.Do(ctx, backoff(b.store), func() error {
 		for {
 			res, err := b.store.Range(ctx, kv.Range{Key: []byte(b.key), KeysOnly: true})
 			if err != nil || len(res.KVs) == 0 {
@@ -97,7 +98,7 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (context.Context, error) {
 	if b.lock != nil {
 		return nil, kv.Errorf(kv.FailedPrecondition, "this participant has already entered the double barrier %q; call Leave first", b.name)
 	}
-	return throughOutages(ctx, &b.opts, b.name, func() (context.Context, error) { return b.enterOnce(ctx) })
+	return throughOutages(ctx, b.store, &b.opts, b.name, func() (context.Context, error) { return b.enterOnce(ctx) })
 }
 
 func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) {
@@ -139,7 +140,7 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 			}
 		}
 	})
-	return group, err
+	return group, cmp.Or(err, l.ended())
 }
 
 // tryComplete lets a group pass the barrier if enough participants are waiting. It returns the ID of the caller's group, or "" if the
@@ -200,7 +201,7 @@ func (b *DoubleBarrier) Leave(ctx context.Context) error {
 	if err := l.Release(ctx); err != nil {
 		return err
 	}
-	return retry.Do(ctx, backoff(), func() error {
+	return retry.Do(ctx, backoff(b.store), func() error {
 		for {
 			res, err := b.store.Range(ctx, b.participants())
 			if err != nil {

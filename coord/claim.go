@@ -18,7 +18,18 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 	if err := q.opts.check(q.name); err != nil {
 		return nil, err
 	}
-	return throughOutages(ctx, &q.opts, q.name, func() (*Job, error) { return q.next(ctx) })
+	return throughOutages(ctx, q.store, &q.opts, q.name, func() (*Job, error) {
+		j, err := q.next(ctx)
+		if err != nil {
+			return nil, err
+		}
+		// After a late response, another worker may already run the job.
+		if err := j.lock.ended(); err != nil {
+			_ = j.lock.Release(ctx) // if this fails, the lease expires
+			return nil, err
+		}
+		return j, nil
+	})
 }
 
 func (q *Queue) next(ctx context.Context) (*Job, error) {
@@ -43,7 +54,7 @@ func (q *Queue) next(ctx context.Context) (*Job, error) {
 
 // waitJob waits until a job is available in the queue, claims the job and returns it.
 func (q *Queue) waitJob(ctx context.Context) (j *Job, err error) {
-	err = retry.Do(ctx, backoff(), func() error {
+	err = retry.Do(ctx, backoff(q.store), func() error {
 		for {
 			var at kv.Revision
 			var err error

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -12,6 +13,9 @@ import (
 // Counter is a number that many processes change, for example to create unique IDs. Its key
 // contains the number as decimal text. A counter that does not exist is 0. Its methods are safe for
 // concurrent use.
+//
+// Share one Counter per key in a process. Its calls of Add run one at a time, and each takes as
+// long as one write. Separate Counters conflict: n concurrent calls need up to n*n/2 writes.
 type Counter struct {
 	store kv.KV
 	key   []byte
@@ -20,6 +24,8 @@ type Counter struct {
 	mu sync.Mutex
 	// This field caches the stored counter, so that Add usually needs only one request.
 	last kv.KeyValue
+	// expires is last.Expires by the clock of this process.
+	expires time.Time
 }
 
 // NewCounter returns the counter with the given name.
@@ -48,6 +54,9 @@ func (c *Counter) parse(k *kv.KeyValue) (int64, error) {
 
 // Add adds delta and returns the new number. If the error matches [kv.ErrUnavailable], the counter
 // may or may not have been changed.
+//
+// The key keeps its lease and its remaining TTL. If the key does not exist, for example because it
+// has expired, Add creates it with neither.
 func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,21 +76,30 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			return n, kv.Errorf(kv.OutOfRange, "counter %q: %d%+d is outside the range of a 64-bit number", c.key, n, delta)
 		}
 		value := strconv.AppendInt(nil, n+delta, 10)
+		put := kv.Op{Kind: kv.OpPut, Key: c.key, Value: value, IgnoreLease: c.last.Lease != 0}
+		sent := time.Now()
+		if c.last.Expires != 0 {
+			put.TTL = max(time.Millisecond, c.expires.Sub(sent).Round(time.Millisecond))
+		}
 		res, err := c.store.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: c.key, Target: kv.CompareMod, Number: int64(c.last.ModRevision)}},
-			Success: []kv.Op{{Kind: kv.OpPut, Key: c.key, Value: value}},
+			Success: []kv.Op{put},
 			Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: c.key}}},
 		})
 		switch {
 		case err != nil:
 			return 0, err
 		case res.Succeeded:
-			c.last = kv.KeyValue{Value: value, ModRevision: res.Revision}
+			c.last.Value = value
+			c.last.ModRevision = res.Revision
 			return n + delta, nil
 		}
 		c.last = kv.KeyValue{}
 		if found := res.Ops[0].Range.KVs; len(found) > 0 {
 			c.last = found[0]
+			// Count from the request. Otherwise each call would add its latency to the TTL, and a
+			// busy counter would never expire.
+			c.expires = sent.Add(c.last.Expires.Sub(res.Time))
 		}
 	}
 }

@@ -77,7 +77,7 @@ func Lead(ctx context.Context, s kv.Store, name string, work func(context.Contex
 			return err // a lost lease cannot be used again
 		}
 		o.log.WarnContext(ctx, "failed to run as the leader; requesting the lock again", "lock", name, "err", err)
-		if !retry.Sleep(ctx, leadPause) {
+		if !retry.SleepWhileOpen(ctx, s, leadPause) {
 			return context.Cause(ctx)
 		}
 	}

@@ -19,7 +19,8 @@
 //   - [NewDoubleBarrier] makes a fixed number of processes wait for each other, before and after their work.
 //   - [NewCounter] creates a counter that several processes can increase, for example for unique IDs.
 //
-// While the store is full, Lead and Register log the error and try again.
+// While the store is full, Lead and Register log the error and try again. When the member or the
+// client is closed, the contexts of its locks and leases end, and waiting calls return an error.
 //
 // The locks of one process can share a lease, so [Lease.Close] can end several locks. [WithLeaseOf]
 // selects a separate lease.

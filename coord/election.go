@@ -158,7 +158,7 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 				return
 			}
 			upToDate = false
-			retry.Sleep(ctx, retryPause)
+			retry.SleepWhileOpen(ctx, e.store, retryPause)
 		}
 	}
 }

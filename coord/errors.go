@@ -22,7 +22,7 @@ const retryPause = 100 * time.Millisecond
 
 // backoff returns the policy for pauses between retries. The pauses are short, so that after an outage a client soon learns whether it
 // still holds its lock.
-func backoff() retry.Backoff { return retry.Backoff{Max: 2 * retryPause} }
+func backoff(s kv.Store) retry.Backoff { return retry.Backoff{Max: 2 * retryPause, Store: s} }
 
 // cleanupTimeout is the timeout for cleanup work, such as releasing a lock after the caller's context has ended.
 const cleanupTimeout = 5 * time.Second

@@ -131,7 +131,7 @@ func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
 // Work returns the error of ctx, or an error after which a retry cannot succeed. Work continues at
 // the memory limit of the members. While a disk is full, it logs the error and tries again.
 func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) error {
-	pause := retry.Backoff{First: retryPause}
+	pause := retry.Backoff{First: retryPause, Store: q.store}
 	for {
 		j, err := q.Next(ctx)
 		if err == nil {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/suspend"
 	"github.com/concord-kv/concord/kv"
 )
@@ -30,16 +31,44 @@ type keeperTable struct {
 	byStore map[kv.Leaser]*keeper
 }
 
-// keeper renews all leases of this process in one store. It needs no goroutine between renewals.
+// keeper renews all leases of this process in one store.
 type keeper struct {
 	// Set when the keeper is created, then read only.
 	store   kv.Leaser
 	process process
+	stop    context.CancelFunc // ends endWithStore
 
 	mu     sync.Mutex // guards the following fields, and the times of all leases
 	leases map[*Lease]struct{}
 	timer  *time.Timer
 	next   time.Time // when renewDue must run
+}
+
+func newKeeper(s kv.Leaser) *keeper {
+	ctx, stop := context.WithCancel(context.Background())
+	k := &keeper{store: s, process: thisProcess(), stop: stop, leases: map[*Lease]struct{}{}}
+	if retry.Closed(s) != nil {
+		go k.endWithStore(ctx)
+	}
+	return k
+}
+
+// endWithStore ends all leases when the store is closed, because nothing can renew them afterwards.
+func (k *keeper) endWithStore(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+		return
+	case <-retry.Closed(k.store):
+	}
+	keepers.mu.Lock()
+	defer keepers.mu.Unlock()
+	k.mu.Lock()
+	for l := range k.leases { // the order has no effect
+		l.cancel(errClosed)
+	}
+	clear(k.leases)
+	k.mu.Unlock()
+	keepers.removeIdle(k)
 }
 
 // add starts the renewal of l.
@@ -52,7 +81,7 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 		k = t.byStore[s]
 	}
 	if k == nil {
-		k = &keeper{store: s, process: thisProcess(), leases: map[*Lease]struct{}{}}
+		k = newKeeper(s)
 		if shared {
 			t.byStore[s] = k
 		}
@@ -162,6 +191,7 @@ func (t *keeperTable) removeIdle(k *keeper) {
 	if len(k.leases) > 0 {
 		return
 	}
+	k.stop()
 	if k.timer != nil {
 		k.timer.Stop()
 		k.timer = nil

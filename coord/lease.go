@@ -20,6 +20,10 @@ const DefaultTTL = 10 * time.Second
 var (
 	errExpired = kv.Errorf(kv.FailedPrecondition, "the lease could not be renewed in time: %w", ErrLost)
 	errRevoked = kv.Errorf(kv.FailedPrecondition, "the lease was revoked or has expired: %w", ErrLost)
+	errClosed  = &kv.Error{
+		Code: kv.FailedPrecondition, Err: errors.Join(ErrLost, kv.ErrClosed),
+		Message: "the member or the client was closed: " + ErrLost.Message,
+	}
 )
 
 // Lease is a lease that this process renews until [Lease.Close] is called. Its methods are safe for
@@ -53,7 +57,7 @@ type Lease struct {
 	nextRenewal time.Time
 	// This map has an entry for each lock key that uses the lease. The value is normally nil. If a released lock's key still needs to
 	// be deleted, the value is the store to delete it from; see [Lease.free].
-	keys map[string]kv.KV
+	keys map[string]kv.Store
 	// retired is true if this shared lease accepts no new locks; see [Lease.free].
 	retired bool
 }
@@ -63,7 +67,7 @@ type Lease struct {
 //
 // If the store is not available, NewLease retries until the ttl has passed.
 func NewLease(ctx context.Context, s kv.Leaser, ttl time.Duration) (*Lease, error) {
-	l := &Lease{store: s, requested: cmp.Or(ttl, DefaultTTL), keys: map[string]kv.KV{}}
+	l := &Lease{store: s, requested: cmp.Or(ttl, DefaultTTL), keys: map[string]kv.Store{}}
 	if err := l.start(ctx, nil); err != nil {
 		return nil, err
 	}
@@ -79,7 +83,7 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	if l := keepers.borrow(s, ttl, keyOf); l != nil {
 		return l, nil
 	}
-	l := &Lease{store: s, requested: ttl, shared: true, keys: map[string]kv.KV{}}
+	l := &Lease{store: s, requested: ttl, shared: true, keys: map[string]kv.Store{}}
 	if err := l.start(ctx, keyOf); err != nil {
 		return nil, err
 	}
@@ -117,20 +121,25 @@ func (l *Lease) reserve(key string) bool {
 	return true
 }
 
-// lockAndReserve calls reserve with the keeper's mutex held.
-func (l *Lease) lockAndReserve(key string) bool {
+// lockAndReserve calls reserve with the keeper's mutex held. It also takes over a key that an
+// earlier lock has abandoned; see [Lease.free].
+func (l *Lease) lockAndReserve(key string) (reserved, abandoned bool) {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
-	return l.reserve(key)
+	abandoned = l.keys[key] != nil
+	if abandoned {
+		delete(l.keys, key)
+	}
+	return l.reserve(key), abandoned
 }
 
 // free is called after the lock with the given key was released. If the parameter s is nil, free lets other locks use this key with
 // this lease again.
 //
-// A non-nil s means that the key may still exist in the store s, or may be created there later. Other locks then still cannot use the
-// key, and each renewal of the lease tries to delete it. In this case, a shared lease accepts no new locks, and is revoked after its
-// last lock is released.
-func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
+// A non-nil s means that the key is abandoned: it may still exist in the store s, or may be created
+// there later. Each renewal of the lease then looks for the key, and deletes it. A shared lease
+// accepts no new locks, and is revoked after its last lock is released.
+func (l *Lease) free(ctx context.Context, key []byte, s kv.Store) {
 	l.keeper.mu.Lock()
 	if s == nil {
 		delete(l.keys, string(key))
@@ -193,7 +202,7 @@ func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time,
 		if !retry.Temporary(err) || time.Since(started) >= ttl {
 			return sent, res, err
 		}
-		if !retry.Sleep(ctx, retryPause) {
+		if !retry.SleepWhileOpen(ctx, s, retryPause) {
 			return sent, res, err
 		}
 	}
@@ -280,9 +289,24 @@ func (l *Lease) setRevoked() {
 func (l *Lease) deleteAbandoned() {
 	for key, s := range l.keys { // the order has no effect
 		if s != nil {
-			l.renewals.Go(func() { _, _ = s.Txn(l.ctx, deleteIf(attachedTo([]byte(key), l.id))) }) // the next renewal tries again
+			l.renewals.Go(func() { _ = l.deleteIfAbandoned(s, key) }) // the next renewal tries again
 		}
 	}
+}
+
+func (l *Lease) deleteIfAbandoned(s kv.Store, key string) error {
+	p := place{store: s, key: []byte(key)}
+	if err := p.find(l.ctx, l.id); err != nil {
+		return err
+	}
+	// Check after the read, which may have found the key of a new lock.
+	l.keeper.mu.Lock()
+	abandoned := l.keys[key] != nil
+	l.keeper.mu.Unlock()
+	if !abandoned {
+		return nil
+	}
+	return p.delete(l.ctx)
 }
 
 // Close revokes the lease: the store deletes the keys that are attached to it. If ctx has
@@ -310,7 +334,7 @@ func (l *Lease) revoke(ctx context.Context) error {
 		if !retry.Temporary(err) || time.Now().After(l.Expires()) {
 			return err
 		}
-		if !retry.Sleep(ctx, retryPause) {
+		if !retry.SleepWhileOpen(ctx, l.store, retryPause) {
 			return err
 		}
 	}

@@ -59,7 +59,7 @@ func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Loc
 
 // acquire waits until this process holds the named lock. The callback supplies the value to store in the lock's key.
 func acquire(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
-	return throughOutages(ctx, o, name, func() (*Lock, error) { return acquireOnce(ctx, s, name, value, o) })
+	return throughOutages(ctx, s, o, name, func() (*Lock, error) { return acquireOnce(ctx, s, name, value, o) })
 }
 
 func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
@@ -92,9 +92,10 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 // of this key for a lease ID.
 func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID) string) (l *Lock, err error) {
 	l = &Lock{lease: o.lease}
+	var reserved, abandoned bool
 	switch {
 	case l.lease != nil:
-		reserved := l.lease.lockAndReserve(keyOf(l.lease.id))
+		reserved, abandoned = l.lease.lockAndReserve(keyOf(l.lease.id))
 		if !reserved {
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
@@ -110,7 +111,8 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 	if err != nil {
 		return nil, err
 	}
-	l.place = place{store: s, key: []byte(keyOf(l.lease.id))}
+	l.place = place{store: s, key: []byte(keyOf(l.lease.id)), inherited: abandoned}
+	l.createUnknown = abandoned
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	l.detach = context.AfterFunc(l.lease.ctx, func() { l.cancel(context.Cause(l.lease.ctx)) })
 	return l, nil
@@ -119,9 +121,18 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 // create runs the callback, which must create the lock's key and set l.place.created. It retries the callback after temporary errors.
 func (l *Lock) create(ctx context.Context, put func() error) error {
 	return l.retry(ctx, func() error {
+		if l.place.inherited {
+			l.place.created = 0
+			if err := l.deleteCurrent(ctx); err != nil {
+				return err
+			}
+		}
 		err := put()
 		if err == nil {
 			return nil
+		}
+		if errors.Is(err, kv.ErrRequestTooOld) { // the store has not retained the result; a new request finds the key
+			err = kv.ErrUnavailable
 		}
 		if retry.Temporary(err) || ctx.Err() != nil {
 			l.createUnknown = true
@@ -170,12 +181,22 @@ func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 	if err == nil {
 		l.startGuard()
 	}
-	return cmp.Or(err, context.Cause(l.lease.ctx), context.Cause(l.ctx))
+	return cmp.Or(err, l.ended())
+}
+
+// ended returns why this process no longer holds the lock, or nil. Call it before a caller receives
+// the lock. It reads the clock, because the contexts end a moment later, in other goroutines.
+func (l *Lock) ended() error {
+	err := cmp.Or(context.Cause(l.lease.ctx), context.Cause(l.ctx))
+	if err == nil && !time.Now().Before(l.lease.Deadline()) {
+		return errExpired
+	}
+	return err
 }
 
 // retry calls f until it succeeds, fails permanently or ctx ends.
 func (l *Lock) retry(ctx context.Context, f func() error) error {
-	err := retry.Do(ctx, backoff(), f)
+	err := retry.Do(ctx, backoff(l.place.store), f)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		return errRevoked
 	}
@@ -218,9 +239,7 @@ func (l *Lock) Token() kv.Revision { return l.place.created }
 
 // Held returns the condition that this client still holds the lock. A transaction with this
 // condition changes nothing after the lock was lost; see also [Fenced].
-func (l *Lock) Held() kv.Compare {
-	return kv.Compare{Key: l.place.key, Target: kv.CompareCreate, Number: int64(l.place.created)}
-}
+func (l *Lock) Held() kv.Compare { return createdAt(l.place.key, l.place.created) }
 
 // Release ends the context of the lock and releases the lock. If ctx has already ended,
 // Release has its own time limit of five seconds. If Release returns an error, the lock is
@@ -269,16 +288,12 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 // deleteKey deletes the key of the lock, unless the key was meanwhile deleted and created again for another Lock. It retries until the
 // lease expires.
 func (l *Lock) deleteKey(ctx context.Context) error {
-	own := l.Held()
-	if l.place.created == 0 { // the outcome of the creation is unknown
-		own = attachedTo(l.place.key, l.lease.id)
-	}
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
 	ctx, cancel = context.WithDeadline(ctx, l.lease.Expires())
 	defer cancel()
 	return l.retry(ctx, func() error {
-		_, err := l.place.store.Txn(retry.Unpaced(ctx), deleteIf(own))
+		err := l.deleteCurrent(retry.Unpaced(ctx))
 		if errors.Is(err, kv.ErrRateLimited) && l.lease.retireIfUsedOnce() { // revocations have their own limit
 			return l.lease.Close(ctx)
 		}
@@ -286,16 +301,19 @@ func (l *Lock) deleteKey(ctx context.Context) error {
 	})
 }
 
+// deleteCurrent makes one attempt to delete the lock's key.
+func (l *Lock) deleteCurrent(ctx context.Context) error {
+	p := l.place
+	if p.created == 0 { // the outcome of the creation is unknown
+		if err := p.find(ctx, l.lease.id); err != nil {
+			return err
+		}
+	}
+	return p.delete(ctx)
+}
+
 // deleteIf returns a transaction that deletes a lock's key if the given comparison is true. The comparison must prove that the key
 // still belongs to this lock. By the time the request arrives, a newer lock of this or another process may use the same key.
 func deleteIf(own kv.Compare) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{own}, Success: []kv.Op{{Kind: kv.OpDelete, Key: own.Key}}}
-}
-
-// attachedTo returns a transaction condition that is true if the key is attached to the lease.
-//
-// Do not reuse the key for a new lock while the transaction may still be in flight: the condition would match the new lock too. See
-// [Lease.free].
-func attachedTo(key []byte, lease kv.LeaseID) kv.Compare {
-	return kv.Compare{Key: key, Target: kv.CompareLease, Number: int64(lease)}
 }

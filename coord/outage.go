@@ -10,7 +10,7 @@ import (
 
 // throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries after an outage of the store or the
 // loss of the lease.
-func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
+func throughOutages[T any](ctx context.Context, s kv.Store, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
 	keepsWaiting := o.keepWaiting && !o.try && o.lease == nil
 	if !keepsWaiting {
@@ -25,7 +25,7 @@ func throughOutages[T any](ctx context.Context, o *options, name string, wait fu
 	} else if !errors.Is(err, ErrLost) {
 		o.log.WarnContext(ctx, "the cluster is unavailable; this client keeps waiting", "name", name, "err", err)
 	}
-	pause := backoff()
+	pause := backoff(s)
 	// Retry as long as the error is a lost lease, a temporary failure or a full store.
 	for errors.Is(err, ErrLost) || retry.TemporaryOrFull(err) {
 		if errors.Is(err, ErrLost) {

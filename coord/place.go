@@ -24,6 +24,27 @@ type place struct {
 	key     []byte
 	limit   int
 	created kv.Revision
+	// inherited is true if late requests of an earlier lock can still create or delete the same key.
+	// This place then never adopts an existing key, which can have the limit of that lock.
+	inherited bool
+}
+
+// find sets p.created if the key exists with the given lease.
+func (p *place) find(ctx context.Context, lease kv.LeaseID) error {
+	res, err := p.store.Range(ctx, kv.Range{Key: p.key})
+	if len(res.KVs) > 0 && res.KVs[0].Lease == lease {
+		p.created = res.KVs[0].CreateRevision
+	}
+	return err
+}
+
+// delete deletes the key that was created at p.created, if any.
+func (p *place) delete(ctx context.Context) error {
+	if p.created == 0 {
+		return nil
+	}
+	_, err := p.store.Txn(ctx, deleteIf(createdAt(p.key, p.created)))
+	return err
 }
 
 // The method before builds a range request for the lock's wait queue, newest key first. It excludes keys created after the given
@@ -111,6 +132,9 @@ func (p *place) put(ctx context.Context, lease kv.LeaseID, value []byte) error {
 	})
 	if err != nil {
 		return err
+	}
+	if !res.Succeeded && p.inherited {
+		return kv.ErrUnavailable // Lock.create deletes the key, and tries again
 	}
 	p.created = res.Revision
 	if !res.Succeeded { // an earlier attempt was successful

@@ -21,7 +21,7 @@ func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option
 	if err := o.check(key); err != nil {
 		return err
 	}
-	pause := retry.Backoff{First: retryPause}
+	pause := retry.Backoff{First: retryPause, Store: s}
 	for {
 		began := time.Now()
 		err := register(ctx, s, key, value, &o)
@@ -59,7 +59,7 @@ func register(ctx context.Context, s kv.Store, key, value string, o *options) er
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
-		err = retry.Do(ctx, backoff(), func() error { return waitMissing(ctx, s, key) })
+		err = retry.Do(ctx, backoff(s), func() error { return waitMissing(ctx, s, key) })
 		if errors.Is(err, kv.ErrPermissionDenied) {
 			// Without read permission, this client cannot notice a deletion of the key. Leave the key registered, and just wait until
 			// ctx ends.

@@ -109,7 +109,7 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	j.queue.opts.log.WarnContext(ctx, "a job has failed, and is delivered again after a delay",
 		"queue", j.queue.name, "job", j.ID, "attempt", j.Attempt, "delay", delay, "err", cause)
 	if delay == 0 { // a job that always fails must not cause a busy loop
-		retry.Sleep(ctx, retryPause)
+		retry.SleepWhileOpen(ctx, j.queue.store, retryPause)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func waitBatch(ctx context.Context, s kv.Watcher, w kv.WatchRequest, wanted func
 		case errors.Is(err, kv.ErrCompacted):
 			return nil
 		case errors.Is(err, kv.ErrTooManyWatches), errors.Is(err, kv.ErrTooManyStreams):
-			retry.Sleep(ctx, pollInterval)
+			retry.SleepWhileOpen(ctx, s, pollInterval)
 			return context.Cause(ctx)
 		case err != nil:
 			return err

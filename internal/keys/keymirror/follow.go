@@ -54,7 +54,7 @@ type Request struct {
 
 // Run updates c until an error occurs that is not temporary. It returns nil when ctx ends, and after [ErrStop].
 func Run(ctx context.Context, s Source, r Request, c Copy) error {
-	f := &follower{Request: r, source: s, copy: c}
+	f := &follower{Request: r, source: s, copy: c, pause: retry.Backoff{Store: s}}
 	for list := true; ; {
 		err := f.step(ctx, list)
 		switch {

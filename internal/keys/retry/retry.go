@@ -51,10 +51,26 @@ func TemporaryOrFull(err error) bool {
 }
 
 // Sleep waits for d. It returns false if ctx ends earlier.
-func Sleep(ctx context.Context, d time.Duration) bool {
+func Sleep(ctx context.Context, d time.Duration) bool { return SleepWhileOpen(ctx, nil, d) }
+
+// Closed returns a channel that is closed when a member or a client has ended for good. It returns
+// nil for a store that does not report its end.
+func Closed(store any) <-chan struct{} {
+	s, ok := store.(interface{ Done() <-chan struct{} })
+	if !ok {
+		return nil
+	}
+	return s.Done()
+}
+
+// SleepWhileOpen is like [Sleep], but returns true as soon as the store is closed. The caller's
+// next request then fails with [kv.ErrClosed].
+func SleepWhileOpen(ctx context.Context, store any, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
+	case <-Closed(store):
+		return ctx.Err() == nil
 	case <-t.C:
 		return true
 	case <-ctx.Done():
@@ -68,6 +84,8 @@ type Backoff struct {
 	First time.Duration
 	// Max is the limit of all pauses; 0 means 2s.
 	Max time.Duration
+	// Store ends a pause when it is closed; see [SleepWhileOpen]. It can be nil.
+	Store any
 
 	limit time.Duration // of the previous pause
 }
@@ -76,7 +94,7 @@ type Backoff struct {
 func (b *Backoff) Wait(ctx context.Context) bool {
 	b.limit = backoff.Next(b.limit, cmp.Or(b.First, 50*time.Millisecond), cmp.Or(b.Max, 2*time.Second))
 	// Add jitter, so that clients that failed together do not retry together.
-	return Sleep(ctx, b.limit/2+rand.N(b.limit/2+1))
+	return SleepWhileOpen(ctx, b.Store, b.limit/2+rand.N(b.limit/2+1))
 }
 
 // Reset makes the next pause the shortest one. Call it after a success.
