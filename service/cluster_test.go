@@ -437,3 +437,55 @@ func TestBlockedLoggerStopsNoRenewal(t *testing.T) {
 		expect(t, c.Node(0), "after the outage", "1")
 	})
 }
+
+func TestDeregisteredInstanceStaysRemoved(t *testing.T) {
+	onCluster(t, 3, func(t *testing.T, c *concordtest.Cluster) {
+		leader, own := c.Node(c.Leader()), (c.Leader()+1)%3
+		r := register(t, c.Node(own), web(1))
+		must(t, r.Add(t.Context(), web(2)))
+		must(t, service.Deregister(t.Context(), leader, "web", "1"))
+		after(ttl)
+		c.Partition([]int{own})
+		after(3 * ttl)
+		expect(t, leader, "during the outage", "")
+		c.Heal()
+		after(3 * ttl)
+		expect(t, leader, "after the outage", "2")
+		must(t, r.Add(t.Context(), web(1)))
+		expect(t, leader, "after Add", "1 2")
+	})
+}
+
+// revokedAfterRenewal revokes a lease directly after the first renewal.
+type revokedAfterRenewal struct {
+	kv.Store
+	once sync.Once
+}
+
+func (s *revokedAfterRenewal) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
+	res, err := s.Store.KeepAlive(ctx, id)
+	s.once.Do(func() { _, err = s.Revoke(ctx, id) })
+	return res, err
+}
+
+func TestLostLeaseIsNoDeregistration(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		register(t, &revokedAfterRenewal{Store: c.Node(0)}, web(1))
+		after(2 * ttl)
+		expect(t, c.Node(0), "after the loss of the lease", "1")
+	})
+}
+
+// The test panics if a goroutine remains after the end of the cluster.
+func TestHelpersEndWithTheirMember(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s := c.Node(0)
+		_, err := service.Register(t.Context(), s, web(1))
+		must(t, err)
+		go func() {
+			for range service.Watch(context.Background(), s, "web") {
+			}
+		}()
+		after(time.Second)
+	})
+}

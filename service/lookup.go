@@ -103,7 +103,7 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 		var last Service
 		for range w.changed {
 			next := w.service()
-			if halved(last, next) && retry.Sleep(ctx, massFailureDelay) {
+			if halved(last, next) && retry.SleepWhileOpen(ctx, s, massFailureDelay) {
 				next = w.service()
 			}
 			if reflect.DeepEqual(last, next) {
@@ -113,7 +113,7 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 			if ctx.Err() != nil || !yield(last.clone(), nil) {
 				return
 			}
-			retry.Sleep(ctx, time.Duration(len(last.Instances)+len(last.Crashed))*pausePerInstance)
+			retry.SleepWhileOpen(ctx, s, time.Duration(len(last.Instances)+len(last.Crashed))*pausePerInstance)
 		}
 		if w.err != nil {
 			yield(Service{}, w.err)

@@ -59,7 +59,8 @@ var errClosed = &kv.Error{Code: kv.FailedPrecondition, Message: "the registratio
 // renewed three times per TTL.
 //
 // The instance is registered again automatically if its lease expires, if [Check.RemoveAfter] removes it, or if another process with
-// the same instance ID removes it. After [Deregister], it stays removed.
+// the same instance ID removes it. After [Deregister], it stays removed, unless the lease
+// expires before the next renewal. The renewals end when the member or the client is closed.
 func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Registration, error) {
 	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), instances: map[servicekey.Ref]*registered{}}
 	r.missing, r.uncertain = map[servicekey.Ref]bool{}, map[servicekey.Ref]bool{}
@@ -87,7 +88,7 @@ func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Re
 
 func (r *Registration) leaseID() kv.LeaseID { return kv.LeaseID(r.lease.Load()) }
 
-// grant replaces r's lease with a new one, and marks all service instances to be written again (r.missing). The caller holds r.mu,
+// grant replaces r's lease with a new one, and marks the service instances to be written again (r.missing). The caller holds r.mu,
 // unless r is still being created.
 func (r *Registration) grant(ctx context.Context) error {
 	lease, err := r.store.Grant(ctx, kv.Grant{TTL: r.ttl})
@@ -95,8 +96,10 @@ func (r *Registration) grant(ctx context.Context) error {
 		return err
 	}
 	r.lease.Store(int64(lease.ID))
-	for ref := range r.instances { // the order has no effect
-		r.missing[ref] = true
+	for ref, in := range r.instances { // the order has no effect
+		if !in.deregistered {
+			r.missing[ref] = true
+		}
 	}
 	return nil
 }
@@ -201,7 +204,7 @@ func (r *Registration) Close(ctx context.Context) error {
 
 const retryPause = 200 * time.Millisecond
 
-// keepAlive renews the lease until ctx ends.
+// keepAlive renews the lease until ctx ends or the store is closed.
 func (r *Registration) keepAlive(ctx context.Context) {
 	// The interval has jitter, so that processes that started at the same time renew at different times.
 	interval := func() time.Duration { return r.ttl/3 - rand.N(r.ttl/30) }
@@ -212,6 +215,9 @@ func (r *Registration) keepAlive(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
+			return
+		case <-retry.Closed(r.store):
+			r.stop()
 			return
 		case <-timer.C:
 			timer.Reset(interval())
@@ -268,7 +274,7 @@ func (r *Registration) renew(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		in.present, in.deregistered = rev, false
+		in.present = rev
 		delete(r.missing, ref)
 	}
 	return r.repair(ctx)

@@ -52,11 +52,17 @@ func (r *Registration) repair(ctx context.Context) error {
 const repairBatch = 100
 
 // restore registers an instance again after its key has disappeared, unless a client has deregistered the instance.
-func (r *Registration) restore(ctx context.Context, in *registered) (err error) {
-	if in.deregistered, err = r.wasDeregistered(ctx, in); err != nil {
+func (r *Registration) restore(ctx context.Context, in *registered) error {
+	deregistered, err := r.wasDeregistered(ctx, in)
+	if err != nil {
 		return err
 	}
-	if in.deregistered {
+	if deregistered {
+		// The end of the lease deletes the same keys. The next renewal replaces such a lease.
+		if _, err := r.store.TimeToLive(ctx, r.leaseID(), false); err != nil {
+			return ignore(err, kv.ErrLeaseNotFound)
+		}
+		in.deregistered = true
 		r.log.Warn("another client has deregistered the service instance", "service", in.Service, "id", in.ID)
 		return nil
 	}
