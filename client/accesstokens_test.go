@@ -294,7 +294,7 @@ func TestInvalidHTTPResponses(t *testing.T) {
 		{`{"code":"not_found","message":"access token not found: x","next":"n"}`, 404, kv.NotFound, "access token not found: x"},
 		{`not found`, 404, kv.Unsupported, " responded with 404 Not Found, which is not"},
 		{`{"x":`, 200, kv.Unsupported, " responded with 200 OK, which is not"},
-		{`{"message":"m"}`, 500, kv.Unsupported, "not a response of a Concord member"},
+		{`{"message":"m"}`, 500, kv.Unavailable, "not a response of a Concord member"},
 		{`{"tokens":[{"id":"a"}]}`, 200, kv.Unsupported, "no valid token ID"},
 		{``, 307, kv.Unsupported, "307"},
 	} {

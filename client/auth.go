@@ -23,6 +23,9 @@ func authCall[Q proto.Message, R interface{ GetHeader() *pb.ResponseHeader }](
 	do func(pb.AuthClient, context.Context, Q, ...grpc.CallOption) (R, error),
 ) (R, kv.Header, error) {
 	extension.Set(req, &extension.Request{Wanted: true})
+	if again == neverRetry {
+		c.preferQuorum(ctx)
+	}
 	resp, err := call(ctx, c, again, unary(pb.NewAuthClient, do, req))
 	if err != nil {
 		return resp, kv.Header{}, err
@@ -32,7 +35,7 @@ func authCall[Q proto.Message, R interface{ GetHeader() *pb.ResponseHeader }](
 
 // EnableAuth enables authentication.
 func (c *Client) EnableAuth(ctx context.Context) (kv.Header, error) {
-	_, h, err := authCall(ctx, c, alwaysRetry, new(pb.AuthEnableRequest), pb.AuthClient.AuthEnable)
+	_, h, err := authCall(ctx, c, neverRetry, new(pb.AuthEnableRequest), pb.AuthClient.AuthEnable)
 	return h, err
 }
 
@@ -89,7 +92,7 @@ func (c *Client) SetPassword(ctx context.Context, name, password string) (kv.Hea
 }
 
 func (c *Client) GrantRole(ctx context.Context, user, role string) (kv.Header, error) {
-	_, h, err := authCall(ctx, c, alwaysRetry, &pb.AuthUserGrantRoleRequest{User: user, Role: role}, pb.AuthClient.UserGrantRole)
+	_, h, err := authCall(ctx, c, neverRetry, &pb.AuthUserGrantRoleRequest{User: user, Role: role}, pb.AuthClient.UserGrantRole)
 	return h, err
 }
 
@@ -126,7 +129,7 @@ func (c *Client) GrantPermission(ctx context.Context, role string, p kv.Permissi
 	req := &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{
 		PermType: authpb.Permission_Type(p.Access), Key: p.Key, RangeEnd: p.End,
 	}}
-	_, h, err := authCall(ctx, c, alwaysRetry, req, pb.AuthClient.RoleGrantPermission)
+	_, h, err := authCall(ctx, c, neverRetry, req, pb.AuthClient.RoleGrantPermission)
 	return h, err
 }
 

@@ -18,13 +18,12 @@ import (
 type retryPolicy uint8
 
 const (
-	// neverRetry is for writes without a request ID.
+	// neverRetry is for writes without a request ID, even idempotent ones: the first copy of a
+	// repeated grant could arrive after the revocation.
 	neverRetry retryPolicy = iota
 	// retryOnConcord is the policy for writes with a request ID. They are retried only if the server is Concord, because etcd would
 	// execute them twice.
 	retryOnConcord
-	// alwaysRetry is for idempotent writes.
-	alwaysRetry
 	// harmless is the retry policy for writes that may safely run twice or late, such as lease renewals. Their errors omit the warning
 	// that the write may have succeeded.
 	harmless
@@ -223,6 +222,8 @@ func (c *Client) noEndpointError(cause error) error {
 	return unreachable(missed, cause)
 }
 
+var errClientClosed = &kv.Error{Code: kv.Canceled, Message: "the client is closed; nothing was done", Err: kv.ErrClosed}
+
 // errNotSent is wrapped by the errors of requests that the client did not send.
 var errNotSent = errors.New("not sent")
 
@@ -288,7 +289,7 @@ func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 	switch {
 	case c.ctx.Err() != nil && unknown == nil:
-		return &kv.Error{Code: kv.Canceled, Message: "the client is closed; nothing was done", Err: kv.ErrClosed}
+		return errClientClosed
 	case unknown == nil && errors.Is(last, errNotSent) && !errors.Is(ctx.Err(), context.Canceled):
 		return c.noEndpointError(ctx.Err())
 	case ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout):

@@ -116,6 +116,21 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 
 func (e *endpoint) isConnecting() bool { return e.conn.Load().GetState() == connectivity.Connecting }
 
+// preferQuorum leaves the current endpoint if only another one reaches a quorum. A change that
+// cannot be repeated would otherwise wait in a member that is cut off, with an unknown outcome.
+func (c *Client) preferQuorum(ctx context.Context) {
+	if len(c.endpoints()) == 1 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*c.patience(ctx))
+	defer cancel()
+	current := c.current.Load()
+	other := c.betterThan(ctx, current)
+	if other != nil {
+		c.current.CompareAndSwap(current, other)
+	}
+}
+
 // betterThan returns a working endpoint to use instead of e. It returns nil if there is none, or if e itself turns out to work.
 func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	ctx, cancel := context.WithCancel(ctx)

@@ -38,7 +38,8 @@ func maxHTTPResponse(path string) int64 {
 // health check within [Config.Stall] are last. CallHTTP does not retry a request that
 // changes something and may have reached the server; the error then wraps [kv.ErrUnavailable].
 // Errors of members are those of an embedded store, and [kv.NextStep] returns their next step. If
-// the server is not a Concord member, the error has the code [kv.Unsupported]. A response above
+// the server is not a Concord member, the error has the code [kv.Unsupported], but a status of
+// 500 or above, as from a proxy, counts as a lost response. A response above
 // 16 MiB, or 1 GiB for the history, is an error with the code [kv.ResourceExhausted].
 func (c *Client) CallHTTP(ctx context.Context, method, path string, request, answer any) error {
 	var body []byte
@@ -75,7 +76,7 @@ func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte,
 			c.leave(e)
 			return unavailable(err.Error()+"; "+kv.ErrUnavailable.Message, err)
 		case c.ctx.Err() != nil:
-			return &kv.Error{Code: kv.Canceled, Message: "the client is closed; nothing was done", Err: kv.ErrClosed}
+			return errClientClosed
 		case errors.Is(ctx.Err(), context.Canceled):
 			return ctx.Err()
 		}
@@ -221,10 +222,14 @@ func dialReason(err error) error {
 
 func decodeHTTPError(address string, text []byte, status int) error {
 	var e wire.Error
-	if err := json.Unmarshal(text, &e); err != nil || e.Code == "" {
-		return notConcord(address, status)
+	if err := json.Unmarshal(text, &e); err == nil && e.Code != "" {
+		return e.Err()
 	}
-	return e.Err()
+	err := notConcord(address, status)
+	if status >= http.StatusInternalServerError { // a proxy may have forwarded the request
+		return unavailable(err.Error(), errNoAnswer)
+	}
+	return err
 }
 
 func notConcord(address string, status int) error {

@@ -69,6 +69,8 @@ func (c *Client) requireConcord(ctx context.Context, what string) error {
 		return nil
 	case kind == etcdServer:
 		return kv.Errorf(kv.Unsupported, "%s requires a Concord server, but the server is etcd: %w", what, kv.ErrUnsupported)
+	case c.ctx.Err() != nil:
+		return errClientClosed
 	case errors.Is(err, kv.ErrRateLimited), errors.Is(err, kv.ErrTokenSuspended):
 		return err
 	}
