@@ -1,7 +1,9 @@
+import { LostError } from './errors.js';
 import { Keeper, type LeaseOptions } from './keeper.js';
-import { aborted, Scope, sleep, type Abortable } from './signals.js';
+import { Presence } from './presence.js';
+import { Scope, sleep, type Abortable } from './signals.js';
 import type { Transport } from './transport.js';
-import { route, type Schemas } from './wire.js';
+import { route, type Request, type Schemas } from './wire.js';
 
 /** An instance of a service. */
 export type Instance = Required<Pick<Schemas['Instance'], 'id' | 'address' | 'port' | 'tags' | 'meta' | 'weight'>>;
@@ -14,35 +16,35 @@ export interface LookupOptions extends Abortable {
   tags?: string[];
 }
 
-type Register = (signal: AbortSignal | undefined) => Promise<[id: string, keeper: Keeper]>;
+type Register = (signal: AbortSignal | undefined) => Promise<Presence>;
 
-/** Keeps an instance registered, and registers it again after an outage. */
+/** Keeps an instance registered, and registers it again after an outage, unless another client has deregistered it. */
 export class Registration implements AsyncDisposable {
+  readonly id: string;
   readonly #scope: Scope;
   readonly #ended: Promise<void>;
 
-  private constructor(readonly id: string, keeper: Keeper, register: Register) {
-    this.#scope = new Scope(keeper.transport.closing.signal);
-    this.#ended = this.#run(keeper, register);
+  private constructor(presence: Presence, request: Request, register: Register) {
+    this.id = presence.id;
+    this.#scope = new Scope(presence.keeper.transport.closing.signal);
+    this.#ended = this.#run(presence, request, register);
   }
 
   /** @internal */
   static async start(transport: Transport, service: string, instance: NewInstance, options: LeaseOptions): Promise<Registration> {
-    const [path, body] = [route('services', service), structuredClone(instance)];
+    const request: Request = { method: 'PUT', path: route('services', service), body: structuredClone(instance) };
     const register: Register = async (signal) => {
       const keeper = await Keeper.start(transport, `the registration in ${JSON.stringify(service)}`, { ...options, signal });
-      const request = keeper.withLease({ method: 'PUT', path, body });
       try {
-        const { id = '' } = (await transport.send<Schemas['Registered']>(request, { signal })).body;
-        keeper.renewal = request;
-        keeper.cleanup.push(keeper.withLease({ method: 'DELETE', path: route('services', `${service}/${id}`) }));
-        return [id, keeper];
+        const presence = await write(keeper, request, signal);
+        keeper.cleanup.push(keeper.withLease({ method: 'DELETE', path: route('services', `${service}/${presence.id}`) }));
+        return presence;
       } catch (error) {
         await keeper.close();
         throw error;
       }
     };
-    return new Registration(...(await register(options.signal)), register);
+    return new Registration(await register(options.signal), request, register);
   }
 
   /** Deregisters the instance. If no member is available, it disappears after the TTL. */
@@ -55,21 +57,37 @@ export class Registration implements AsyncDisposable {
     return this.close();
   }
 
-  async #run(keeper: Keeper, register: Register): Promise<void> {
+  async #run(presence: Presence, request: Request, register: Register): Promise<void> {
     const { signal } = this.#scope;
     for (;;) {
-      await aborted(new Scope(signal, keeper.signal).signal);
+      const { keeper } = presence;
+      const pause = new Scope(signal, keeper.signal);
+      await sleep(presence.ttlMs / 4, pause.signal);
+      pause.detach();
       if (signal.aborted) return keeper.close();
-      const old = keeper;
       try {
-        [, keeper] = await register(signal);
-        old.transport.resources.delete(old);
+        const state = await presence.check(signal);
+        if (state === 'deregistered') {
+          keeper.transport.warn(`${keeper.what} has ended`, new LostError('another client has deregistered the instance'));
+          return await keeper.close();
+        }
+        if (keeper.signal.aborted) {
+          presence = await register(signal);
+          keeper.transport.resources.delete(keeper);
+        } else if (state === 'missing') {
+          presence = await write(keeper, request, signal);
+        }
       } catch (error) {
-        if (!signal.aborted) old.transport.warn(`cannot repeat ${old.what}`, error);
+        if (!signal.aborted) keeper.transport.warn(`cannot repeat ${keeper.what}`, error);
         await sleep(1000, signal);
       }
     }
   }
+}
+
+async function write(keeper: Keeper, request: Request, signal: AbortSignal | undefined): Promise<Presence> {
+  const { body } = await keeper.transport.send<Schemas['Registered']>(keeper.withLease(request), { signal });
+  return new Presence(keeper, body).start(signal);
 }
 
 export function decodeInstances({ instances }: Schemas['Service']): Instance[] {

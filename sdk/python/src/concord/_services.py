@@ -2,11 +2,13 @@
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Self
 
 from ._errors import ConcordError
 from ._keeper import Keeper, with_lease
+from ._presence import Presence
 from ._resource import Resource
 from ._transport import Transport, log
 from ._wire import Request, route
@@ -25,7 +27,7 @@ class Instance:
 
 
 class AsyncRegistration(Resource):
-    """Keeps an instance registered, and registers it again after an outage."""
+    """Keeps an instance registered, and registers it again after an outage, unless another client has deregistered it."""
 
     id: str
 
@@ -50,20 +52,37 @@ class AsyncRegistration(Resource):
 
     async def _register(self) -> None:
         keeper = await Keeper(self._transport, f"the registration in {self._service!r}", self._ttl).start()
-        request = with_lease(self._request, keeper)
         try:
-            body, _ = await self._transport.send(request)
+            await self._write(keeper)
         except BaseException:
             await keeper.close()
             raise
-        self.id, self._keeper, keeper.renewal = body["id"], keeper, request
+        self._keeper = keeper
         keeper.cleanup.append(with_lease(Request("DELETE", route("services", f"{self._service}/{self.id}")), keeper))
 
+    async def _write(self, keeper: Keeper) -> None:
+        body, _ = await self._transport.send(with_lease(self._request, keeper))
+        self.id = body["id"]
+        self._presence = await Presence(keeper, body).start()
+
     async def _run(self) -> None:
-        while await self._keeper.ended.wait() and not self._transport.closing:
-            self._transport.resources.discard(self._keeper)  # revoking the old lease would remove the instance for a moment
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._ttl / 4):
+                    await self._keeper.ended.wait()
+            if self._transport.closing:
+                return
             try:
-                await self._register()
+                state = await self._presence.check()
+                if state == "deregistered":
+                    log.warning("another client has deregistered %r in %r", self.id, self._service)
+                    await self._keeper.close()
+                    return
+                if self._keeper.ended.is_set():
+                    self._transport.resources.discard(self._keeper)  # revoking the old lease would remove the instance for a moment
+                    await self._register()
+                elif state == "missing":
+                    await self._write(self._keeper)
             except ConcordError as error:
                 log.warning("cannot register %r in %r again: %s", self.id, self._service, error)
                 await asyncio.sleep(self._ttl / 4)
