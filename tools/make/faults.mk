@@ -74,7 +74,7 @@ templates: ## send requests through nginx and HAProxy, which follow a service wi
 locks: ## kill, suspend and disconnect processes that use locks for LOCKS_TIME (2m), with seed SEED (1); no two may hold a lock at the same time
 	go -C test/programs run ./locks -duration $(LOCKS_TIME) -seed $(SEED)
 
-clients: ## run Go, Python, TypeScript and shell clients together during FAULTS (30) faults of members, with seed SEED (1)
+clients: ## run the table of failures with Go, Python, TypeScript and shell clients, and then all of them together during FAULTS (30) faults of members, with seed SEED (1)
 	FAULTS=$(or $(FAULTS),30) SEED=$(SEED) .ci/sdk scenario
 
 formations: ## form FORMATIONS (20) clusters of processes in network namespaces, lose a disk and change all addresses, with seed SEED (1); needs root and iproute2

@@ -15,6 +15,9 @@
 //
 // When the file "stop" exists, the client stops counting, locking and adding, deregisters the second instance, and prints
 // "stopped -". It ends after any error except the loss of its lock.
+//
+// With -table, the command instead runs the table of failures in table.go: each client alone,
+// behind a proxy that loses, delays or rejects its calls.
 package main
 
 import (
@@ -38,6 +41,7 @@ type options struct {
 	faults   int
 	seed     uint64
 	failover bool
+	table    string
 }
 
 func main() {
@@ -46,6 +50,8 @@ func main() {
 	flag.IntVar(&o.faults, "faults", 30, "number of faults; the first three kill, pause and disconnect the leader")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the later faults")
 	flag.BoolVar(&o.failover, "failover", false, "instead of random faults, run the table of failovers behind one name; needs nft")
+	flag.StringVar(&o.table, "table", "", "run the rows of the table of failures whose 'CLIENT: TITLE' matches this `pattern`")
+	actor := flag.Bool("actor", false, "run as the Go client of the table of failures")
 	worker := flag.Bool("worker", false, "run as the Go client")
 	reader := flag.String("reader", "", "follow a configuration, and report with this name")
 	flag.Parse()
@@ -53,6 +59,8 @@ func main() {
 	var err error
 	if *worker {
 		err = runWorker(ctx, flag.Arg(0), flag.Arg(1))
+	} else if *actor {
+		err = runActor(ctx, flag.Arg(0), flag.Arg(1), flag.Arg(2))
 	} else if *reader != "" {
 		err = runReader(ctx, *reader)
 	} else {
@@ -73,6 +81,12 @@ func run(ctx context.Context, o options) error {
 	}
 	if err := o.Prepare(ctx); err != nil {
 		return err
+	}
+	if o.table != "" {
+		if err := runTable(ctx, o); err != nil {
+			return err
+		}
+		return o.Remove()
 	}
 	s := &scenario{options: o}
 	if err := s.run(ctx); err != nil {

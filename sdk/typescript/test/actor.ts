@@ -1,0 +1,54 @@
+// The TypeScript client in the table of failures; see test/programs/clients/actor.go.
+
+import { existsSync, readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Client, ConcordError, type Lock, type NewInstance } from '../src/index.js';
+
+const [action = '', name = '', seconds] = process.argv.slice(2);
+const ttlMs = 1000 * Number(seconds);
+const client = new Client({ timeoutMs: ttlMs });
+
+async function hold(lock?: Lock) {
+  console.log('held');
+  while (!existsSync('stop')) {
+    const taken = existsSync('taken');
+    if (lock && !lock.held) {
+      console.log('lost');
+      return;
+    }
+    if (taken) console.log('overlap');
+    await sleep(100);
+  }
+}
+
+async function register(more: Partial<NewInstance>) {
+  const { hostname, port } = new URL(`http://${process.env.CONCORD_ENDPOINTS ?? ''}`);
+  const registration = await client.register(name, { id: 'a', address: hostname, port: Number(port), ...more }, { ttlMs });
+  await hold();
+  await registration.close();
+}
+
+const actions: Partial<Record<string, () => Promise<unknown>>> = {
+  put: () => client.put(name, readFileSync('data')),
+  add: () => client.queue(name).add(readFileSync('data')),
+  count: () => client.update(name, (old) => String(Number(old?.text ?? 0) + 1)),
+  lock: () => client.withLock(name, hold, { ttlMs }),
+  work: () => client.queue(name, { ttlMs }).work((job) => {
+    console.log(`job-${job.data.length}`);
+    return hold(job);
+  }),
+  register: () => register({}),
+  'register-checked': () => register({ check: { url: 'tcp', remove_after: '1h' } }),
+};
+
+const act = actions[action];
+if (!act) throw new RangeError(`unknown action ${action}`);
+try {
+  await act();
+  console.log('ok');
+} catch (error) {
+  if (!(error instanceof ConcordError)) throw error;
+  console.log(error.message);
+  console.log(error.outcomeUnknown ? 'unknown' : 'failed');
+}
+await sleep(3_600_000);
