@@ -34,11 +34,12 @@ const (
 // findingKinds lists the kinds of problems that a diagnosis can report, the most severe first. The words "critical", "warning" and
 // "info" are separators: each gives the severity of the kinds before it. Within one severity, a cause is listed before its effects.
 var findingKinds = strings.Fields(`
-	lost_writes data_mismatch cluster_conflict other_secret certificate_expired no_majority member_failed damaged disk_space disk_writes
-	memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
-	clock certificate cpu client_port disk_latency slow_link large_reads token_expired refusals throttled watch_lag service queue backups
-	issuer quota disk_low gossip_port healed keys duplicate_name learner behind no_report task elections slow_requests settings warning
-	empty_start copy versions token_expiring service_gone info`)
+	lost_writes data_mismatch cluster_conflict other_secret certificate_expired address no_majority member_failed damaged disk_space
+	disk_writes memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
+	panic clock reload certificate cpu client_port disk_latency slow_link large_reads token_expired issuer refusals throttled watch_lag
+	health_checks dns service queue backups quota disk_low history gossip_port keys duplicate_name healed learner behind no_report task
+	exporter elections slow_requests settings voters warning
+	empty_start stranger copy versions token_expiring service_gone dns_port info`)
 
 // rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer member can report unknown kinds,
 // which rank as warnings.

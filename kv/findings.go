@@ -20,9 +20,17 @@ func (all *findings) add(kind, subject, next, format string, args ...any) {
 	*all = append(*all, NewFinding(kind, subject, fmt.Sprintf(format, args...), next))
 }
 
+// find returns the first finding of a kind, or nil.
+func (all *findings) find(kind string) *Finding {
+	if i := slices.IndexFunc(*all, func(f Finding) bool { return f.Kind == kind }); i >= 0 {
+		return &(*all)[i]
+	}
+	return nil
+}
+
 // Findings returns the problems in o, the worst first. [Overview.Health] describes the same problems.
 func (o *Overview) Findings() []Finding {
-	all, h := findings(o.details()), o.Health()
+	all, h := o.details(), o.Health()
 	switch asked := o.label(o.Asked); {
 	case h.Unknown && o.Commits && o.Asked != o.Leader:
 		// The queried member did not get the leader's status, so the state of the other members is unknown. Report a connection
@@ -58,7 +66,10 @@ func (o *Overview) Findings() []Finding {
 		if kind == "member_down" && strings.Contains(m.Err, "x509: ") {
 			next = "check the peer certificate and the clock of " + m.Label()
 		} else if kind == "member_down" && !strings.Contains(m.Err, "refused") {
-			next = "check the machine and the link of " + m.Label()
+			next = "check the machine and the link of " + m.Label() + "; " + removalAdvice(m)
+		}
+		if kind == "member_down" && all.find("cluster_conflict") != nil {
+			next = conflictFirst
 		}
 		all.add(kind, m.Label(), next, "%s %s%s", m.Label(), silence(m), evidence)
 	}
@@ -69,7 +80,7 @@ func (o *Overview) Findings() []Finding {
 }
 
 // details returns the problems of the cluster that the summary of [Overview.Health] does not mention.
-func (o *Overview) details() []Finding {
+func (o *Overview) details() findings {
 	all := slices.Concat(o.dataFindings(), o.keyFindings(), o.clockFindings())
 	if links := o.brokenLinks(true); len(links) > 0 {
 		all.add("learner", "", linkAdvice, "%s", strings.Join(links, "; "))
@@ -112,7 +123,7 @@ func (m *MemberOverview) Findings() []Finding {
 	case r != nil && r.Copy != nil:
 		all.add("copy", name, "", "%s is %v", name, r.Copy)
 	case m.Learner && (r == nil || m.Unacknowledged):
-		all.add("learner", name, "", "learner %s %s", name, silence(m))
+		all.add("learner", name, repairAdvice([]*MemberOverview{m}), "learner %s %s", name, silence(m))
 	}
 	if r == nil {
 		return all
@@ -125,7 +136,7 @@ func (m *MemberOverview) Findings() []Finding {
 	if r.DiskStalled && !r.DiskFull {
 		all.add("disk_writes", name, "find the cause or replace the disk", "the disk of %s does not finish its writes", name)
 	}
-	next := "delete keys or raise the limit"
+	next := "give it more memory and raise its limit, or delete keys"
 	if r.MemoryBytes < r.MemoryUsed/4 {
 		next = fmt.Sprintf("the keys use only %d of %d MiB, so check the rest of the process, or raise the limit",
 			r.MemoryBytes>>20, r.MemoryUsed>>20)
@@ -142,8 +153,12 @@ func (m *MemberOverview) Findings() []Finding {
 		all.add("memory", name, next, "the memory limit of %s is reached, so writes that add data are rejected", name)
 	}
 	for _, c := range r.Wrong {
+		subject := name
+		if c.Name == "cluster_conflict" || c.Name == "address" { // one finding stands for all members
+			subject = ""
+		}
 		if c.Name != "caught_up" && c.Name != "memory" && (c.Name != "disk_writes" || !r.DiskFull) {
-			all.add(c.Name, name, c.Next, "%s: %s", name, c.Reason)
+			all.add(c.Name, subject, c.Next, "%s: %s", name, c.Reason)
 		}
 	}
 	if !paused && (m.Behind > slowAge || m.Lag > slowEntries) {

@@ -39,7 +39,11 @@ func (o *Overview) Health() Health {
 	h := Health{Survives: -1, Unknown: o.Unconfirmed}
 	details := o.details()
 	for _, f := range details {
-		if f.Kind != "leader" { // the summary describes it
+		switch f.Kind {
+		case "leader": // the summary describes it
+		case "address": // its advice becomes h.Next
+			h.Notes = append(h.Notes, f.Problem)
+		default:
 			h.Notes = append(h.Notes, f.String())
 		}
 	}
@@ -88,8 +92,17 @@ func (o *Overview) Health() Health {
 		len(silent) > 0 && silent[0].Label() == details[i].Subject {
 		h.Next = details[i].Next // the silent member is running, so the advice of its finding applies instead
 	}
+	if moved := details.find("address"); moved != nil {
+		h.Next = moved.Next
+	}
+	if h.Serving() && len(silent) > 0 && details.find("cluster_conflict") != nil {
+		h.Next = conflictFirst
+	}
 	return h
 }
+
+// conflictFirst replaces the advice for an absent member, which may run in the other cluster.
+const conflictFirst = "end the conflict before you start or remove a member"
 
 func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
 	h.Survives = max(0, h.Up-h.Voters/2-1)
@@ -165,8 +178,11 @@ func repairAdvice(failed []*MemberOverview) string {
 		return fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
 	}
 	stopped := slices.DeleteFunc(slices.Clone(failed), (*MemberOverview).Up) // a member without enough memory may not start again
-	return fmt.Sprintf("start %s again, or remove %s from the cluster with 'concord cluster remove %s'",
-		join(names(stopped), "and"), verb(len(stopped), "it", "each"), m.Label())
+	return "start " + join(names(stopped), "and") + " again; if that fails, the log names the next step; " + removalAdvice(m)
+}
+
+func removalAdvice(m *MemberOverview) string {
+	return "if the machine is gone for good, run 'concord cluster remove " + m.Label() + "'"
 }
 
 func (m *MemberOverview) hasCondition(name string) bool {

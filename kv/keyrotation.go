@@ -95,7 +95,9 @@ func (o *Overview) keyFindings() (all findings) {
 		}
 		keys := m.Report.KeyIDs
 		if keys.Problem != "" {
-			all.add("keys", m.Label(), "", "%s cannot restart with its key files: %s", m.Label(), keys.Problem)
+			all.add("keys", m.Label(), "restore the files; if 'concord init --start' or 'concord join' has written them, "+
+				"stop the member, and run 'concord join' on its machine with a new token", "%s cannot restart with its key files: %s",
+				m.Label(), keys.Problem)
 		}
 		pending, transition = pending || keys.Pending && !keys.Transition, transition || keys.Transition
 		twoAuthorities = twoAuthorities || len(keys.Authorities) > 1

@@ -30,15 +30,9 @@ const resolveConflict = "stop all members whose data is not needed, and then sta
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
-// resolveRecovery tells the operator what to do if the old cluster still runs after a disaster recovery. Both clusters show this text.
-//
-// Do not advise --rejoin for the old members. That flag works only on members that have seen the conflict. Those that were down would
-// ignore it and elect their own leader.
-const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
-	"(option Rejoin), or, if they are gone, restart one old member with --keep-data (option KeepData); " +
-	"to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
-	"recovered cluster as new members; " +
-	"if the old members are gone and writes are still rejected, restart one recovered member with --keep-data (option KeepData)"
+// resolveRecovery tells the operator what to do if the old cluster still runs after a disaster
+// recovery. It names no step that discards data, because both clusters show it.
+const resolveRecovery = "stop the members of one side, which loses no data, and follow 'Choose between two clusters' in guides/repair.md"
 
 // rejoinIgnored tells the operator why --rejoin has not discarded the data of this member; see [Node.saveMismatch].
 const rejoinIgnored = "this member keeps its data despite --rejoin, because that was set before the member found the conflict: " +
@@ -263,6 +257,21 @@ func (n *Node) conflictCondition() kv.Condition {
 		c.Next = resolveCopy
 	}
 	return c
+}
+
+// lastWrites helps the operator to choose between an old and a recovered cluster. It returns ""
+// if there is no such conflict. The text is not part of the condition, whose changes are logged.
+func (n *Node) lastWrites() string {
+	if n.histories.Conflict() == nil {
+		return ""
+	}
+	format := func(millis int64) string {
+		if millis == 0 {
+			return "unknown"
+		}
+		return time.UnixMilli(millis).UTC().Format(time.RFC3339)
+	}
+	return "; last write here: " + format(n.machine.LastWrite()) + ", there: " + format(n.histories.LastWriteOfOthers())
 }
 
 // watchConflicts logs when a conflict with another cluster of the same name begins or ends. It also keeps the record of the conflict in

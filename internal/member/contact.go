@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
+	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/contacts"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
@@ -143,6 +145,26 @@ func (n *Node) listedAddrs(id kv.MemberID) []string {
 		}
 	}
 	return nil
+}
+
+// addressCondition reports that this member has a new address, and reaches no member to which it
+// could announce that address. Otherwise it returns nil.
+func (n *Node) addressCondition() *kv.Condition {
+	if n.transport == nil || n.cfg.Cluster.Name == "" || n.isOnlyVoter() || n.histories.Conflict() != nil {
+		return nil
+	}
+	own, _ := n.addresses.Own()
+	listed := n.listedAddrs(n.id)
+	hasMoved := len(own) > 0 && len(listed) > 0 && !membership.SharesAddr(kv.Member{PeerAddrs: own}, kv.Member{PeerAddrs: listed})
+	if !hasMoved || slices.ContainsFunc(n.transport.Peers(), func(p transport.PeerStatus) bool { return p.Connected }) {
+		return nil
+	}
+	return &kv.Condition{
+		Name: "address", Minor: true,
+		Reason: "its address has changed from " + listed[0] + " to " + own[0] + ", and it finds no other member",
+		Next: "start the other members again with 'join: " + own[0] + "' in their settings (flag --join); " +
+			"if their data is lost, see guides/repair.md",
+	}
 }
 
 // firstContactTimeout limits how long a member waits at its start, after a disaster recovery, for responses from the members

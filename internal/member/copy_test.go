@@ -180,8 +180,8 @@ func TestAdviceEndsTheConflictWithAnErasedCopy(t *testing.T) {
 			f.waitConflict(i, "a recovered copy")
 		}
 		f.close(3)
-		if next := f.conflictCondition(0).Next; !strings.Contains(next, "restart one old member with --keep-data") {
-			t.Errorf("next step %q, want --keep-data for an old member", next)
+		if next := f.conflictCondition(0).Next; !strings.Contains(next, "Choose between two clusters") {
+			t.Errorf("next step %q, want the section of the manual", next)
 		}
 		f.close(0)
 		f.openMember(0, keepData)

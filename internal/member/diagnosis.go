@@ -15,7 +15,7 @@ func (n *Node) newDoctor() *doctor.Doctor {
 	return doctor.New(doctor.Host{
 		ID: n.id, Name: n.cfg.Name, Dir: n.absoluteDir(), ElectionTimeout: n.cfg.ElectionTimeout, SlowRequest: n.cfg.SlowRequests,
 		Machine: n.machine, Transport: n.transport, Reports: n.Reporter, Access: n.Access, Watches: n.watches, Events: n.events,
-		Peers: n.peerClient(), Log: n.log, Store: localReader{Node: n}, Attempts: n.attempts,
+		Peers: n.peerClient(), Log: n.log, Store: localReader{Node: n}, Attempts: n.attempts, OperatorManaged: n.cfg.OperatorManaged,
 		GossipAddr: func(id kv.MemberID) string {
 			if n.discovery == nil {
 				return ""

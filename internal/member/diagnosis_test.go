@@ -1,6 +1,7 @@
 package member
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -54,6 +56,36 @@ func TestFailingTasksAreFindings(t *testing.T) {
 		poll.Until(t, "the doctor names both tasks", func() bool { return slices.Equal(failing(), []string{"compaction", "expiry"}) })
 		refuses.Store(false)
 		poll.Until(t, "the findings have ended", func() bool { return len(failing()) == 0 })
+	})
+}
+
+func TestMissingVoterIsAFinding(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections())
+		c.openAll()
+		c.waitVoters(0, 1, 2)
+		removed := c.nodes[2].id
+		c.close(2)
+		c.waitFor(func() error { return c.nodes[0].RemoveMember(t.Context(), removed) })
+		c.waitFor(func() error {
+			d, err := c.nodes[0].doctor.Diagnose(t.Context(), kv.DiagnosisRequest{})
+			if !slices.ContainsFunc(d.Findings, func(f kv.Finding) bool { return f.Kind == "voters" }) {
+				return fmt.Errorf("got %+v (%v), want too few voters", d.Findings, err)
+			}
+			return nil
+		})
+	})
+}
+
+func TestHealingKeepsItsCause(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections(), withHealing)
+		c.openAll()
+		c.put(2, "k")
+		checkErr(t, "record the loss", c.nodes[2].updateMemberFile(func(f *memberfile.File) { f.LogLost = true }), nil)
+		c.close(2)
+		c.open(2)
+		c.waitStatus(0, "n3: its data was older than what it had acknowledged")
 	})
 }
 

@@ -48,7 +48,6 @@ type Node struct {
 	cfg       Config
 	log       *slog.Logger
 	id        kv.MemberID
-	healedAt  int64        // see memberfile.File
 	replayTo  uint64       // the commit index that was stored at the start
 	keys      *secret.Ring // nil without a cluster secret
 	peerTLS   *peertls.TLS // nil without TLS between members
@@ -86,7 +85,8 @@ type Node struct {
 		file memberfile.File
 	}
 	conflicts  conflicts
-	secretFile atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
+	secretFile atomic.Pointer[string]       // replaces Config.Cluster.SecretFile after a replacement of the keys
+	healed     atomic.Pointer[kv.Condition] // see reportHealing
 	service    service
 
 	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once the member has started, only

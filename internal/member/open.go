@@ -193,7 +193,7 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 		n.addPeers(members)
 		peers.serve(n)
 		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill,
-			n.removeOlderCopies)
+			n.removeOlderCopies, n.reportHealing)
 	}
 	n.runLoops(loops...)
 	n.searchHistories(ctx)

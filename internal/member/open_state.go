@@ -48,7 +48,6 @@ func (l observedLog) Append(batches ...wal.Batch) error {
 func (n *Node) openState(id memberfile.File) (err error) {
 	files, dir := n.cfg.Hooks.Files, n.cfg.Dir
 	n.id = kv.MemberID(id.ID)
-	n.healedAt = id.HealedAt
 	n.memberFile.file = id
 	if n.snapshots, err = snapshot.Open(files, filepath.Join(dir, "snap"), snapshot.Options{}); err != nil {
 		return fmt.Errorf("open snapshots: %w", err)

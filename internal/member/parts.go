@@ -3,7 +3,7 @@ package member
 import (
 	"context"
 	"path/filepath"
-	"time"
+	"slices"
 
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/backups"
@@ -59,11 +59,14 @@ func (n *Node) addReport(r *kv.MemberReport) {
 	r.Backups = n.Backups.Report()
 	r.NoValidator = n.cfg.CompileSchema == nil
 	n.doctor.AddReport(r)
-	if healedRecently(n.healedAt) {
-		r.Wrong = append(r.Wrong, kv.Condition{
-			Name: "healed", Minor: true, Next: "check its disk, and delete the renamed data directory",
-			Reason: "it replaced its damaged data by a new copy at " + time.Unix(n.healedAt, 0).UTC().Format(time.RFC3339),
-		})
+	if i := slices.IndexFunc(r.Wrong, func(c kv.Condition) bool { return c.Name == "cluster_conflict" }); i >= 0 {
+		r.Wrong[i].Reason += n.lastWrites()
+	}
+	if c := n.addressCondition(); c != nil {
+		r.Wrong = append(r.Wrong, *c)
+	}
+	if c := n.healed.Load(); c != nil {
+		r.Wrong = append(r.Wrong, *c)
 	}
 	if n.wal.Damaged() || len(n.snapshots.Damaged()) > 0 {
 		r.Wrong = append(r.Wrong, kv.Condition{

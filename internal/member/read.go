@@ -156,6 +156,10 @@ func (n *Node) checkHasData() error {
 	if n.machine.Cluster() != 0 {
 		return nil
 	}
+	if n.replica.Paused() {
+		return kv.WithNextStep(kv.Errorf(kv.Unavailable, "this member has no data yet: the data exceeds its memory limit"),
+			"use another member; give this one more memory, and raise its --memory-limit")
+	}
 	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "this member has no data yet: it is %v", cmp.Or(n.CopyProgress(), new(kv.CopyProgress))),
 		"use another member, or wait until the copy is complete")
 }

@@ -86,7 +86,9 @@ var embedded = strings.Fields(`. kv client config coord history service server i
 
 // statusReports lists the functions that describe the cluster status to operators. They are exempt from the rule that error messages
 // must not suggest a concord command.
-var statusReports = []string{"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.repairAdvice", "kv.majorityAdvice"}
+var statusReports = []string{
+	"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.removalAdvice", "kv.majorityAdvice", "internal/member/doctor.voterAdvice",
+}
 
 // checkCommandAdvice reports string literals that mention a concord command in the packages that other programs use as libraries.
 // The users of such a program may not have that command.

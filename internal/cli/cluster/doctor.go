@@ -26,8 +26,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-const doctorHelp = `Print the problems of the cluster, the worst first, each with its evidence, a next step and its
-symptoms. The command works without a leader, and needs the role concord:telemetry.
+const doctorHelp = `Print the problems of the cluster, each with its evidence, a next step and its symptoms. The worst
+current problem is first. The command works without a leader, and needs the role concord:telemetry.
 
 The exit code is 0 without a current problem above the severity info, 1 with one, and 5 if
 no leader works. With --events, --slow, --keys or --archive, problems do not

@@ -23,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
@@ -37,6 +38,8 @@ func runEtcd(
 		return err
 	}
 	defer func() { err = errors.Join(err, closeLog()) }()
+	log = logqueue.Wrap(log) // with one queue, the diagnosis also sees the warnings about certificates
+	defer logqueue.Flush(log)
 	log.Info("starting member with etcd settings", "etcd-version", etcdVersion, "concord-version", concord.Version,
 		"name", v.text("name"), "data-dir", v.text("data-dir"))
 	for _, n := range warnings {

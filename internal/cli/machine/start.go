@@ -26,8 +26,11 @@ const (
 	// startTimeout is how long a command waits for the member that it has started as a system service to become ready.
 	startTimeout = time.Minute
 	// voteTimeout is how long a command waits for the autopilot to promote the new member to a voter.
-	voteTimeout  = 20 * time.Second
-	pollInterval = 100 * time.Millisecond
+	voteTimeout   = 20 * time.Second
+	pollInterval  = 100 * time.Millisecond
+	statusTimeout = 3 * time.Second
+	// memoryInterval is the time between two calls of checkMemory.
+	memoryInterval = 5 * time.Second
 	// renewProfile is the advice for the user if the machine's connection profile is missing or invalid.
 	renewProfile = "stop the member and run 'concord join' with a new token of 'concord cluster invite'"
 )
@@ -131,8 +134,47 @@ func (m *machine) connect(state *setup.State, s *settings.Member) (*client.Clien
 	if err != nil {
 		return nil, err
 	}
-	cfg.Endpoints, cfg.Timeout = []string{localEndpoint(s.ClientAddr)}, 3*time.Second
+	cfg.Endpoints, cfg.Timeout = []string{localEndpoint(s.ClientAddr)}, statusTimeout
 	return client.New(cfg)
+}
+
+// checkMemory returns an error if the data does not fit into the memory of this machine's member. It
+// asks the other members, because a member without data serves no status.
+func (m *machine) checkMemory(ctx context.Context, state *setup.State, s *settings.Member) error {
+	status, err := m.statusFromOthers(ctx, state, s)
+	if err != nil {
+		return nil // the caller continues to wait
+	}
+	for _, member := range status.Members {
+		if member.Name != s.Name || member.Report == nil {
+			continue
+		}
+		for _, problem := range member.Wrong {
+			if problem.Name == "memory" && !problem.Minor {
+				return kv.WithNextStep(kv.Errorf(kv.Unavailable, "%s was started, but is not ready: %s", s.Name, problem.Reason),
+					"give the machine more memory, raise memory-limit if "+m.SettingsFile()+" sets it, and restart the member")
+			}
+		}
+	}
+	return nil
+}
+
+func (m *machine) statusFromOthers(ctx context.Context, state *setup.State, s *settings.Member) (status client.ClusterStatus, _ error) {
+	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
+	if err != nil {
+		return status, err
+	}
+	cfg.Endpoints = slices.DeleteFunc(cfg.Endpoints, func(e string) bool { return strings.HasSuffix(e, localEndpoint(s.ClientAddr)) })
+	if len(cfg.Endpoints) == 0 {
+		return status, errors.New("the profile names no other member")
+	}
+	cfg.Timeout = statusTimeout
+	c, err := client.New(cfg)
+	if err != nil {
+		return status, err
+	}
+	defer c.Close()
+	return c.ClusterStatus(ctx)
 }
 
 // serviceIsReady reports whether the systemd service already runs a working member. It tests this by connecting with the client profile
@@ -158,6 +200,7 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Mem
 	}
 	defer c.Close()
 	running := &started{settings: s, client: c}
+	memoryChecked := time.Now()
 	for deadline := time.Now().Add(startTimeout); ; {
 		if err = running.update(ctx); err == nil {
 			break
@@ -169,6 +212,12 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Mem
 			if err := setup.ServiceFailure(ctx); err != nil {
 				return err
 			}
+		}
+		if time.Since(memoryChecked) > memoryInterval {
+			if err := m.checkMemory(ctx, state, s); err != nil {
+				return err
+			}
+			memoryChecked = time.Now()
 		}
 		if time.Now().After(deadline) {
 			return notReady(s, err)

@@ -63,6 +63,11 @@ func (c *Cluster) check(s *Member) error {
 	if c.Name != "" && len(s.Peers.All) > 0 {
 		return clierr.Usagef("--cluster and --peers cannot be combined: members are either discovered or listed")
 	}
+	if dir := s.installedKeysDir(); dir != "" {
+		if err := s.checkKeyFiles(dir, "secret"); err != nil {
+			return err
+		}
+	}
 	if err := c.ReadSecret(s.Env); err != nil {
 		return err
 	}
@@ -113,7 +118,8 @@ func (c *Cluster) ReadSecret(env string) error {
 	}
 	data, err := os.ReadFile(c.SecretFile)
 	if err != nil {
-		return clierr.Usagef("--secret-file: %w; create the file with 'concord secret %s', and copy it to all members", err, c.SecretFile)
+		return clierr.Usagef("--secret-file: %w; copy the file of another member; only for a new cluster, create it with 'concord secret %s'",
+			err, c.SecretFile)
 	}
 	c.secretExposed = certs.CheckSecretFile(c.SecretFile)
 	if c.secretExposed != nil && env == "prod" {

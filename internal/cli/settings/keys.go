@@ -3,10 +3,14 @@ package settings
 import (
 	"context"
 	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/setup"
@@ -17,19 +21,45 @@ import (
 
 // openKeys makes the member use the cluster secret and the certificate authority from the latest key rotation. It affects only members that
 // 'concord init --start' or 'concord join' has set up.
-func (s *Member) openKeys() error {
-	if s.TLS.Authority == "" || filepath.Clean(s.Cluster.SecretFile) != filepath.Join(s.TLS.Authority, "secret") {
+func (s *Member) openKeys() (err error) {
+	dir := s.installedKeysDir()
+	if dir == "" {
 		return nil
+	}
+	if s.TLS.keys, err = rotation.OpenFiles(dir); err != nil {
+		return err
+	}
+	return s.checkKeyFiles(s.TLS.keys.Dir(), "ca.pem", "ca.key")
+}
+
+// installedKeysDir returns the directory of the member's keys if 'concord init --start' or
+// 'concord join' has written them, and otherwise "".
+func (s *Member) installedKeysDir() string {
+	if s.TLS.Authority == "" || filepath.Clean(s.Cluster.SecretFile) != filepath.Join(s.TLS.Authority, "secret") {
+		return ""
 	}
 	dir, err := filepath.Abs(s.TLS.Authority)
 	if err != nil {
-		return err
+		return ""
 	}
 	if _, err := os.Stat(setup.Layout{Dir: filepath.Dir(dir)}.StateFile()); err != nil {
-		return nil
+		return ""
 	}
-	s.TLS.keys, err = rotation.OpenFiles(dir)
-	return err
+	return dir
+}
+
+// checkKeyFiles returns an error if a file that the setup of the machine has written is gone. The
+// advice for a first start would create keys that the cluster does not know.
+func (s *Member) checkKeyFiles(dir string, names ...string) error {
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			return clierr.Usage(fmt.Errorf("this member of the cluster %s has lost its key file %s", s.Cluster.Name, path),
+				"Run 'concord cluster invite' on another member, and 'concord join' with the new token on this machine; the data remains. "+
+					"Without another member, restore the directory from your archive of the keys.")
+		}
+	}
+	return nil
 }
 
 // secretFile returns the current path of the cluster secret, or "".

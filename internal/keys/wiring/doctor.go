@@ -3,6 +3,7 @@ package wiring
 import (
 	"context"
 	"io"
+	"log/slog"
 	"net/netip"
 	"time"
 
@@ -31,6 +32,8 @@ type Examinations struct {
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)
 	Metrics func(io.Writer) error
+	// Log is the logger of the server. Some of its warnings are findings.
+	Log *slog.Logger
 }
 
 // Linger is how long a [Doctor] keeps reporting a momentary event, such as a crash or a refused request, as a current problem.

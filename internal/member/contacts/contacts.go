@@ -45,6 +45,8 @@ type Card struct {
 	Others []memberfile.Other `json:"others,omitempty"`
 	// Leader is true if the member has a leader.
 	Leader bool `json:"leader,omitempty"`
+	// LastWrite is the result of [machine.Machine.LastWrite]. Older releases omit it.
+	LastWrite int64 `json:"last_write_ms,omitempty"`
 	// Decided says how long ago an operator chose to keep this member's data, to end a conflict between two clusters. It is 0 if there
 	// was no recent choice.
 	Decided time.Duration `json:"decided,omitempty"`
@@ -215,7 +217,7 @@ func (e *Exchange) Lineage() []uint64 {
 func (e *Exchange) card() *Card {
 	h := &e.host
 	c := &Card{
-		Cluster: h.Cluster, Member: h.Member, Name: h.Name, Process: e.process, Leader: h.Raft().Leader != 0,
+		Cluster: h.Cluster, Member: h.Member, Name: h.Name, Process: e.process, Leader: h.Raft().Leader != 0, LastWrite: h.Machine.LastWrite(),
 		Address: h.Addresses.announcement(), Announced: h.Addresses.relayed(), Members: map[kv.MemberID][]string{},
 	}
 	c.Applied, _ = h.Machine.Hash()

@@ -88,7 +88,8 @@ type other struct {
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
 	// abandoned is true if an operator has decided to give up the peer's cluster. The peer is then forgotten once it stops responding.
 	abandoned bool
-	missed    int // rounds since its last card
+	missed    int   // rounds since its last card
+	lastWrite int64 // see [Card.LastWrite]
 }
 
 // neighbour contains the latest self-description ([Card]) of another member of the same cluster.
@@ -117,6 +118,16 @@ func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 // Conflict describes the other clusters that a disaster recovery has split from this one. It returns nil if none is known. It does
 // not block.
 func (h *Histories) Conflict() *Conflict { return h.conflict.Load() }
+
+// LastWriteOfOthers returns the latest [Card.LastWrite] of the conflicting clusters, or 0.
+func (h *Histories) LastWriteOfOthers() (latest int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, o := range h.others {
+		latest = max(latest, o.lastWrite)
+	}
+	return latest
+}
 
 // Recoveries returns the disaster recoveries that this member's cluster has gone through. The caller must not change the
 // result.
@@ -235,6 +246,7 @@ func (h *Histories) observe(own, c *Card) relation {
 			HadLeader: o.HadLeader || c.Leader,
 		}
 		o.last = now
+		o.lastWrite = c.LastWrite
 		o.missed = 0
 		if c.Leader { // the other history is in use, so an earlier decision of an operator no longer applies
 			o.led = now

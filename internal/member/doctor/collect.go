@@ -12,7 +12,6 @@ import (
 	"io"
 	"runtime/pprof"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -112,10 +111,15 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		group.Go(func() { responses[i], errs[i] = d.ask(ctx, &o.Members[i], r) })
 	}
 	group.Wait()
+	measured := map[problem]bool{}
 	for i, response := range responses {
 		m := &o.Members[i]
+		if m.ID == o.Leader && m.Report != nil {
+			all.Findings = append(all.Findings, d.missingVoters(m.Report)...)
+		}
 		if errs[i] == nil {
 			d.hideKeys(ctx, response)
+			response.History.markMeasured(measured)
 			merge(&all, m, response, r.Since)
 			continue
 		}
@@ -125,7 +129,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 			all.Findings = append(all.Findings, silent.Findings()...)
 		}
 	}
-	all.Findings = summarize(all.Findings)
+	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
 	all.Keys = mostUsed(all.Keys)
 	for i := range all.Findings {
 		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, "if it lasts, read the log of the leader and of the named members")
@@ -133,6 +137,27 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	slices.SortStableFunc(all.Events, func(a, b kv.ClusterEvent) int { return cmp.Compare(a.Time, b.Time) })
 	slices.SortStableFunc(all.Slow, func(a, b kv.SlowRequest) int { return cmp.Compare(a.Time, b.Time) })
 	return all, ctx.Err()
+}
+
+// markMeasured adds the problems that the latest measurement of the member has found.
+func (h *history) markMeasured(measured map[problem]bool) {
+	for _, e := range h.Findings {
+		if e.Ended == 0 && e.Quiet == 0 {
+			measured[problemOf(e.Finding)] = true
+		}
+	}
+}
+
+// withoutRemoved drops what the members have found out about a removed member. An ended problem
+// remains if the caller has asked for the past, because it explains the removal.
+func withoutRemoved(all []kv.Finding, o *kv.Overview, since time.Duration) []kv.Finding {
+	kinds := strings.Fields(absence + " peer_port member_failed other_secret")
+	return slices.DeleteFunc(all, func(f kv.Finding) bool {
+		namesMember := f.Subject != "" && slices.Contains(kinds, f.Kind)
+		isListed := slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return m.Label() == f.Subject })
+		isRequestedPast := f.Ended != 0 && since > 0
+		return namesMember && !isListed && !isRequestedPast
+	})
 }
 
 // merge adds the events and problems that the member m has reported to the diagnosis of the whole cluster. It converts their timestamps
@@ -151,6 +176,9 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 		event(f.Began, "begins: "+cmp.Or(f.FirstProblem, f.Problem))
 		f.Millis = max(0, cmp.Or(f.Quiet, f.Ended, r.History.Saved)-f.Began)
 		f.Began -= offset
+		if f.Kind == "cluster_conflict" { // older releases record it for each member
+			f.Subject = ""
+		}
 		if f.Ended != 0 {
 			event(f.Ended, "ends: "+f.Problem)
 			f.Ended -= offset
@@ -178,25 +206,4 @@ func (e *episode) inRetrospect() (problem, next string) {
 		problem = e.Subject + " has not responded (" + evidence
 	}
 	return problem, "the events (--events) show whether it was stopped, or has lost its link"
-}
-
-// hideKeys removes from the response r the names of the keys and key prefixes that the caller may not read.
-func (d *Doctor) hideKeys(ctx context.Context, r *Response) {
-	view := d.host.Machine.ViewAs(d.host.Access.Caller(ctx))
-	defer view.Close()
-	for i := range r.History.Findings {
-		if f := &r.History.Findings[i]; f.Key != "" && view.AuthorizeRange([]byte(f.Key), kv.Prefix([]byte(f.Key))) != nil {
-			f.Key = ""
-			f.Subject = ""
-			f.Next = "repeat the command with a token that can read all keys"
-			f.FirstProblem = ""
-			f.FirstNext = ""
-			f.Problem = "keys that you may not read have a problem of the kind " + f.Kind
-		}
-	}
-	for i := range r.Keys {
-		if key, err := strconv.Unquote(r.Keys[i].Key); err != nil || view.AuthorizeRange([]byte(key), nil) != nil {
-			r.Keys[i].Key = ""
-		}
-	}
 }

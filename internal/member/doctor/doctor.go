@@ -24,6 +24,7 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/sys/attempts"
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
@@ -32,6 +33,7 @@ import (
 type Host struct {
 	ID                           kv.MemberID
 	Name, Dir                    string
+	OperatorManaged              bool
 	ElectionTimeout, SlowRequest time.Duration
 	Machine                      *machine.Machine
 	Transport                    *transport.Transport // can be nil
@@ -72,7 +74,12 @@ func New(h Host, r *Record) *Doctor {
 	return &Doctor{Record: r, host: h, current: map[string][]kv.Finding{}}
 }
 
-func (d *Doctor) Attach(e wiring.Examinations) { d.server.Store(&e) }
+func (d *Doctor) Attach(e wiring.Examinations) {
+	d.server.Store(&e)
+	if e.Log != nil {
+		logqueue.Observe(e.Log, d.warnings.observe)
+	}
+}
 
 func (d *Doctor) SlowAfter() time.Duration { return d.host.SlowRequest }
 
@@ -99,8 +106,9 @@ func (d *Doctor) Run(ctx context.Context) error {
 	defer group.Wait()
 	group.Go(func() { d.watchPauses(ctx) })
 	group.Go(func() { d.watchTimers(ctx) })
+	cluster := lingering(d.clusterExamination(), d.idsOf)
 	for name, examine := range map[string]func(context.Context) []kv.Finding{ // the order has no effect
-		"own": own.run, "ports": d.portExamination(), "cluster": lingering(d.clusterExamination()), "data": d.dataExamination(),
+		"own": own.run, "ports": d.portExamination(), "cluster": cluster, "data": d.dataExamination(),
 	} {
 		group.Go(func() {
 			for {
@@ -166,7 +174,7 @@ type streaks map[problem]int
 // kinds that also occur for a moment in a healthy cluster, for example at a start.
 var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
-	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3,
+	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3, "address": 3, "voters": 5,
 }
 
 // confirmed filters out short-lived problems. Pass it the problems that the latest measurement has found. A problem is returned only
@@ -207,19 +215,30 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	}
 }
 
+// idsOf returns the IDs of the members with a name. There are two during a replacement.
+func (d *Doctor) idsOf(name string) (ids []kv.MemberID) {
+	for _, m := range d.host.Machine.Members() {
+		if m.Name == name {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
 // lingering wraps a diagnostic check, so that it keeps reporting a connection problem for a while ([wiring.Linger]). A single
-// measurement can miss packet loss.
-func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
+// measurement can miss packet loss. The problem ends at once if its member is removed or replaced.
+func lingering(examine func(context.Context) []kv.Finding, idsOf func(name string) []kv.MemberID) func(context.Context) []kv.Finding {
 	type measurement struct {
 		kv.Finding
-		at time.Time
+		at  time.Time
+		ids []kv.MemberID
 	}
 	var recent []measurement
 	return func(ctx context.Context) []kv.Finding {
 		found := examine(ctx)
 		recent = slices.DeleteFunc(recent, func(m measurement) bool {
 			isMeasured := slices.ContainsFunc(found, func(f kv.Finding) bool { return problemOf(f) == problemOf(m.Finding) })
-			return isMeasured || time.Since(m.at) > wiring.Linger
+			return isMeasured || !slices.Equal(m.ids, idsOf(m.Subject)) || time.Since(m.at) > wiring.Linger
 		})
 		all := slices.Clone(found)
 		for _, m := range recent {
@@ -230,7 +249,7 @@ func lingering(examine func(context.Context) []kv.Finding) func(context.Context)
 		for _, f := range found {
 			stopped := strings.Contains(f.Problem, "connection refused")
 			if !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link"}, f.Kind) {
-				recent = append(recent, measurement{Finding: f, at: time.Now()})
+				recent = append(recent, measurement{Finding: f, at: time.Now(), ids: idsOf(f.Subject)})
 			}
 		}
 		return all

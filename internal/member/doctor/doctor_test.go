@@ -78,7 +78,7 @@ func TestCausesPrecedeOnlyTheirOwnEffects(t *testing.T) {
 func TestIntermittentFaultRemainsCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		found := []kv.Finding{{Kind: "member_down"}, {Kind: "disk_space"}}
-		examine := lingering(func(context.Context) []kv.Finding { return found })
+		examine := lingering(func(context.Context) []kv.Finding { return found }, func(string) []kv.MemberID { return nil })
 		for _, want := range []int{2, 1, 0} {
 			if got := examine(t.Context()); len(got) != want {
 				t.Errorf("%+v, want %d findings", got, want)

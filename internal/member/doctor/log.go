@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -23,6 +24,7 @@ var (
 // Logger wraps the given logger. The wrapper also stores logged events in r. If a log line contains a member ID, the wrapper adds the
 // member's name.
 func (r *Record) Logger(next *slog.Logger) *slog.Logger {
+	logqueue.Observe(next, r.warnings.observe) // other parts of the process can use next directly
 	return slog.New(handler{Handler: next.Handler(), record: r})
 }
 
@@ -40,6 +42,7 @@ func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 }
 
 func (h handler) Handle(ctx context.Context, line slog.Record) error {
+	h.record.warnings.observe(line)
 	named := line.Clone()
 	details := ""
 	for a := range line.Attrs {

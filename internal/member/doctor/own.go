@@ -43,7 +43,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	if f, err := os.Open(os.DevNull); err == nil {
 		_ = f.Close() // nothing was written
 	} else if posix.LacksDescriptors(err) {
-		e.add("descriptors", h.Name, "raise its limit of open files (LimitNOFILE)", "%s has too many open files", h.Name)
+		e.add("descriptors", h.Name, descriptorAdvice, "%s has too many open files", h.Name)
 	}
 	e.checkDisk()
 	for _, name := range h.Reports.EmptyStarts(wiring.Linger) {
@@ -59,7 +59,9 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	e.checkTasks()
 	if r.Role == kv.LeaderRole {
 		e.checkState(r.Time)
+		e.all = append(e.all, e.missingVoters(r)...)
 	}
+	e.all = append(e.all, e.warnings.findings(h.Name)...)
 	if s := e.server.Load(); s != nil {
 		e.all = append(e.all, s.Own(h.Name)...)
 	}
@@ -126,7 +128,7 @@ func (e *ownExamination) checkState(clusterTime kv.Time) {
 	}
 	for _, q := range e.host.Machine.Quotas() {
 		if q.Used() >= 0.95 {
-			e.add("quota", q.Prefix, "delete keys, or raise the quota", "the prefix %q uses %.0f %% of its quota", q.Prefix, 100*q.Used())
+			e.add("quota", q.Prefix, "raise the quota, or delete keys", "the prefix %q uses %.0f %% of its quota", q.Prefix, 100*q.Used())
 			e.all[len(e.all)-1].Key = q.Prefix
 		}
 	}
@@ -182,6 +184,7 @@ func (d *Doctor) watchPauses(ctx context.Context) {
 	var recent []time.Duration
 	var reported time.Time
 	var worst time.Duration
+	var f kv.Finding
 	for before := time.Now(); sleep(ctx, step); before = time.Now() {
 		late := time.Since(before) - step
 		sum := time.Duration(0)
@@ -198,6 +201,9 @@ func (d *Doctor) watchPauses(ctx context.Context) {
 			if worst > 0 && time.Since(reported) > wiring.Linger {
 				worst = 0
 				d.publish("pauses", nil)
+			} else if worst > 0 && time.Since(reported) > samples*step {
+				f.Ended = reported.UnixMilli() // the finding lingers
+				d.publish("pauses", []kv.Finding{f})
 			}
 			continue
 		}
@@ -206,7 +212,7 @@ func (d *Doctor) watchPauses(ctx context.Context) {
 		}
 		reported = time.Now()
 		worst = max(worst, sum.Round(short))
-		f := kv.NewFinding("pause", d.host.Name, fmt.Sprintf("the process of %s did not run for %v", d.host.Name, worst), cpuAdvice)
+		f = kv.NewFinding("pause", d.host.Name, fmt.Sprintf("the process of %s did not run for %v", d.host.Name, worst), cpuAdvice)
 		f.Began = before.UnixMilli()
 		d.publish("pauses", []kv.Finding{f})
 	}

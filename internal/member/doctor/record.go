@@ -40,6 +40,8 @@ type episode struct {
 
 // Record stores the past events and the diagnosed problems of one member. Only the methods open, save and close wait for the disk.
 type Record struct {
+	warnings warnings
+
 	mu      sync.Mutex
 	history history
 	names   map[string]string // of the members, by ID
@@ -158,19 +160,20 @@ func (r *Record) setCurrent(current []kv.Finding) {
 		f.Began = min(cmp.Or(f.Began, now), now)
 		f.Ended = 0
 		i := slices.IndexFunc(all, func(e episode) bool { return e.Ended == 0 && problemOf(e.Finding) == problemOf(f) })
-		switch {
-		case i < 0:
+		if i < 0 {
 			var room bool
 			all, room = makeRoom(all, f.Kind)
-			if room {
-				all = append(all, episode{Finding: f, FirstProblem: f.Problem, FirstNext: f.Next})
-				r.changed = true
+			if !room {
+				continue
 			}
-		case lingers:
-			all[i].Problem = f.Problem
+			i = len(all)
+			all = append(all, episode{Finding: f, FirstProblem: f.Problem, FirstNext: f.Next})
+			r.changed = true
+		}
+		all[i].Problem = f.Problem
+		if lingers {
 			all[i].Quiet = cmp.Or(all[i].Quiet, now)
-		default:
-			all[i].Problem = f.Problem
+		} else {
 			all[i].Next = f.Next
 			all[i].Quiet = 0
 		}

@@ -19,16 +19,19 @@ func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: sho
 type period struct{ from, to int64 }
 
 // occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor' must not show a duration for them.
-var occurrences = strings.Fields("crash pause empty_start elections slow_requests refusals throttled token_expired large_reads")
+var occurrences = strings.Fields("crash panic stranger pause empty_start elections slow_requests refusals throttled token_expired large_reads")
 
 const (
 	absence     = "unresponsive member_fault member_down no_report behind learner link slow_link client_port gossip_port"
-	slowStorage = "member_fault behind learner disk_latency disk_low"
+	slowStorage = "member_fault behind learner disk_latency disk_low history"
 	instability = "leader elections slow_requests"
 )
 
 // effects maps each kind of problem to the other kinds that it can cause, either on the same member or anywhere in the cluster.
 var effects = map[string]struct{ member, cluster string }{
+	"cluster_conflict":    {cluster: instability + " no_majority member_down voters"},
+	"other_secret":        {member: absence, cluster: instability},
+	"address":             {cluster: instability + " no_majority"},
 	"no_majority":         {cluster: instability + " member_down link no_report learner behind"},
 	"certificate_expired": {member: absence, cluster: instability},
 	"member_failed":       {member: absence, cluster: instability},
@@ -44,17 +47,21 @@ var effects = map[string]struct{ member, cluster string }{
 	"disk_space":          {member: slowStorage},
 	"disk_writes":         {member: slowStorage + " no_report", cluster: instability},
 	"disk_latency":        {member: "behind", cluster: "slow_requests"},
-	"memory":              {member: "member_fault behind learner"},
+	"memory":              {member: "member_fault behind learner copy"},
+	"disk_low":            {member: "history"},
 }
 
-// summarize merges all findings about the same problem into one. The most serious problem comes first, followed by those that it may
-// have caused.
-func summarize(all []kv.Finding) []kv.Finding {
-	all = shareConflicts(all)
+// summarize merges all findings about the same problem into one. The most urgent problem comes
+// first, followed by those that it may have caused. measured contains the recorded problems that
+// the latest measurement of a member has found.
+func summarize(all []kv.Finding, measured map[problem]bool) []kv.Finding {
+	foundNow := map[problem]bool{}
 	periods := map[problem][]period{}
 	for _, f := range all {
 		if f.Began != 0 {
 			periods[problemOf(f)] = append(periods[problemOf(f)], period{from: f.Began, to: f.Began + f.Millis})
+		} else {
+			foundNow[problemOf(f)] = true
 		}
 	}
 	var groups [][]kv.Finding // each begins with its cause
@@ -78,33 +85,38 @@ func summarize(all []kv.Finding) []kv.Finding {
 		f.Symptom = true
 		groups[i] = append(groups[i], f)
 	}
+	mostUrgent := func(group []kv.Finding) urgency {
+		most := over
+		for _, f := range group {
+			most = min(most, urgencyOf(f, measured[problemOf(f)] || foundNow[problemOf(f)]))
+		}
+		return most
+	}
+	slices.SortStableFunc(groups, func(a, b []kv.Finding) int { return cmp.Compare(mostUrgent(a), mostUrgent(b)) })
 	return append([]kv.Finding{}, slices.Concat(groups...)...)
 }
 
-// shareConflicts makes a conflict between clusters count as one problem, even if several members report it. It gives these reports the
-// same Subject: the names of all reporting members.
-func shareConflicts(all []kv.Finding) []kv.Finding {
-	byReason := map[string][]*kv.Finding{}
-	all = slices.Clone(all)
-	for i, f := range all {
-		if f.Kind == "cluster_conflict" {
-			reason := strings.TrimPrefix(shorten(f.Problem), f.Subject+": ")
-			byReason[reason] = append(byReason[reason], &all[i])
-		}
+// urgency orders findings before their severity does, so that the first one is the one to act on.
+type urgency int
+
+const (
+	ongoing  urgency = iota
+	justOver         // see [wiring.Linger]
+	informative
+	over
+)
+
+func urgencyOf(f kv.Finding, isMeasured bool) urgency {
+	isSingleCrash := f.Kind == "crash" && f.Count <= 1 // the member runs again
+	switch {
+	case f.Ended != 0:
+		return over
+	case f.Severity == kv.SeverityInfo:
+		return informative
+	case !isMeasured || isSingleCrash:
+		return justOver
 	}
-	for reason, findings := range byReason { // the order has no effect
-		var members []string
-		for _, f := range findings {
-			members = append(members, f.Subject)
-		}
-		slices.Sort(members)
-		subject := strings.Join(slices.Compact(members), ", ")
-		for _, f := range findings {
-			f.Subject = subject
-			f.Problem = subject + ": " + reason
-		}
-	}
-	return all
+	return ongoing
 }
 
 // join merges overlapping time periods. Periods overlap when several members have recorded the same problem.

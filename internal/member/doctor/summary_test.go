@@ -16,10 +16,13 @@ import (
 // diagnose returns the findings of the records, as the command doctor gets them.
 func diagnose(since time.Duration, records ...*Record) []kv.Finding {
 	var all kv.Diagnosis
+	measured := map[problem]bool{}
 	for _, r := range records {
-		merge(&all, new(kv.MemberOverview), &Response{History: r.since(since)}, since)
+		h := r.since(since)
+		h.markMeasured(measured)
+		merge(&all, new(kv.MemberOverview), &Response{History: h}, since)
 	}
-	return summarize(all.Findings)
+	return summarize(all.Findings, measured)
 }
 
 func TestSymptomsFollowTheirCause(t *testing.T) {
@@ -38,10 +41,10 @@ func TestSymptomsFollowTheirCause(t *testing.T) {
 			ended("leader", "n1", 60), ended("member_down", "n2", 60), ended("crash", "n2", 60),
 		},
 		"[crash member_down]": {ended("member_down", "n2", 300), ended("member_down", "n2", 60), ended("crash", "n2", 60)},
-		"[pause member_down]": {ended("pause", "n2", 1), current("member_down", "n2")},
+		"[member_down pause]": {ended("pause", "n2", 1), current("member_down", "n2")},
 	} {
 		var got []string
-		for _, f := range summarize(all) {
+		for _, f := range summarize(all, nil) {
 			if f.Symptom {
 				f.Kind = ">" + f.Kind
 			}
@@ -74,7 +77,7 @@ func TestOutagesKeepTheirCauseAndDuration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var first, second Record
 		var found []kv.Finding
-		examine := lingering(func(context.Context) []kv.Finding { return found })
+		examine := lingering(func(context.Context) []kv.Finding { return found }, func(string) []kv.MemberID { return nil })
 		measure := func(seconds int, problems ...string) {
 			found = nil
 			for _, problem := range problems {
@@ -139,14 +142,40 @@ func TestLackOfCPUBlamesNoDiskOrLink(t *testing.T) {
 }
 
 func TestOneConflictIsOneFinding(t *testing.T) {
-	conflict := func(member, text string) kv.Finding {
-		return kv.NewFinding("cluster_conflict", member, member+": "+text, "")
+	var older, newer Record
+	older.setCurrent([]kv.Finding{kv.NewFinding("cluster_conflict", "n1", "n1: a", "")})
+	newer.setCurrent([]kv.Finding{kv.NewFinding("cluster_conflict", "", "n2: a", "")})
+	if got := diagnose(0, &older, &newer); len(got) != 1 {
+		t.Errorf("got %+v, want one finding", got)
 	}
+}
+
+func TestCurrentFindingsAreFirst(t *testing.T) {
+	var r Record
+	r.setCurrent([]kv.Finding{kv.NewFinding("disk_space", "n4", "", "")})
+	lingers := kv.NewFinding("member_down", "n1", "", "")
+	lingers.Ended = now()
+	r.setCurrent([]kv.Finding{
+		lingers, kv.NewFinding("versions", "", "", ""), kv.NewFinding("crash", "n3", "", ""), kv.NewFinding("disk_low", "n2", "", ""),
+	})
 	var got []string
-	for _, f := range summarize([]kv.Finding{conflict("n2", "a"), conflict("n1", "a"), conflict("n2", "a"), conflict("n3", "b")}) {
-		got = append(got, f.Problem)
+	for _, f := range diagnose(time.Hour, &r) {
+		got = append(got, f.Kind)
 	}
-	if want := []string{"n1, n2: a", "n3: b"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+	if want := "[disk_low member_down crash versions disk_space]"; fmt.Sprint(got) != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
+}
+
+func TestRemovedMemberHasNoFinding(t *testing.T) {
+	found, id := []kv.Finding{{Kind: "member_down", Subject: "n1"}}, kv.MemberID(1)
+	if got := withoutRemoved(slices.Clone(found), new(kv.Overview), time.Hour); len(got) != 0 {
+		t.Errorf("got %+v after a removal, want nothing", got)
+	}
+	examine := lingering(func(context.Context) []kv.Finding { return found }, func(string) []kv.MemberID { return []kv.MemberID{id} })
+	examine(t.Context())
+	found, id = nil, 2
+	if got := examine(t.Context()); len(got) != 0 {
+		t.Errorf("got %+v after a replacement with the same name, want nothing", got)
 	}
 }

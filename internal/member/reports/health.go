@@ -62,6 +62,9 @@ func (rep *Reporter) Conditions() []kv.Condition {
 		caughtUp.Reason = c.String()
 		caughtUp.Next = "the member serves requests when the copy is complete"
 	}
+	if s.Paused { // waiting does not help
+		caughtUp.Next = memory.Next
+	}
 	return []kv.Condition{
 		rep.leaderCondition(now),
 		caughtUp,

@@ -157,6 +157,7 @@ func (s *Source) reload() *credentials {
 	if err != nil {
 		// Remember the versions of invalid files, so that they are not loaded again until they change. Do not do this after a read
 		// error, which may be temporary.
+		s.versions = nil
 		if readErr := (*fs.PathError)(nil); !errors.As(err, &readErr) {
 			s.versions = versions
 		}

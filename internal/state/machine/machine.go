@@ -108,6 +108,7 @@ type Machine struct {
 	// Only the goroutine that applies entries writes these fields. Any goroutine may read them.
 	config      atomic.Pointer[config]
 	clusterTime atomic.Int64 // applied.time
+	lastWrite   atomic.Int64 // see LastWrite
 	wallOffset  atomic.Int64 // recorder.wall minus applied.time, or 0 if the wall-clock time is unknown
 	uploadBytes atomic.Int64 // uploads.reserved
 }
@@ -308,8 +309,13 @@ func (m *Machine) publish() {
 	if m.recorder.wall != 0 {
 		m.wallOffset.Store(m.recorder.wall - int64(m.applied.time))
 	}
+	m.lastWrite.Store(max(m.recorder.last[Main].Wall, m.recorder.last[Busy].Wall))
 	m.uploadBytes.Store(int64(m.uploads.reserved))
 }
+
+// LastWrite returns the time of the last change of a key, in milliseconds since 1970. It is 0 if
+// the history has recorded none.
+func (m *Machine) LastWrite() int64 { return m.lastWrite.Load() }
 
 // lock locks m.mu until the current command ends. It can be called several times per command.
 func (m *Machine) lock() {

@@ -83,6 +83,21 @@ func OlderCopies(fsys vfs.FS, dir string, cluster, member uint64) (older []strin
 	return older
 }
 
+// LatestCopy returns the directory with the data that the member discarded automatically when it got
+// its current ID, or "".
+func LatestCopy(fsys vfs.FS, dir string, member uint64) string {
+	// The cluster ID in the mark is 0 if the member had lost its identity.
+	isOwnMark := func(name string) bool {
+		return strings.HasPrefix(name, markPrefix) && strings.HasSuffix(name, fmt.Sprintf("-%016x", member))
+	}
+	for _, aside := range copiesOf(fsys, dir) {
+		if names, _ := fsys.ReadDir(aside); slices.ContainsFunc(names, isOwnMark) {
+			return aside
+		}
+	}
+	return ""
+}
+
 // copiesOf returns the directories with old data of the data directory, such as DIR.aside-1; see moveAside. It ignores read errors.
 func copiesOf(fsys vfs.FS, dir string) (paths []string) {
 	for _, prefix := range asidePrefixes(dir) {

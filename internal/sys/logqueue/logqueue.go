@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -57,13 +58,26 @@ func Flush(l *slog.Logger) {
 	}
 }
 
+// Observe makes the queue of l call f for each record of the level info or above, whatever the level
+// of l is. f replaces an earlier observer. It runs in the goroutine that logs, and must not block.
+// Observe does nothing if l has no queue.
+func Observe(l *slog.Logger, f func(slog.Record)) {
+	if h, hasQueue := l.Handler().(handler); hasQueue {
+		h.queue.observer.Store(&f)
+	}
+}
+
 type handler struct {
 	next  slog.Handler
 	queue *queue
 }
 
 func (h handler) Enabled(ctx context.Context, level slog.Level) bool {
-	return h.next.Enabled(ctx, level)
+	return h.observes(level) || h.next.Enabled(ctx, level)
+}
+
+func (h handler) observes(level slog.Level) bool {
+	return level >= slog.LevelInfo && h.queue.observer.Load() != nil
 }
 
 func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
@@ -75,6 +89,12 @@ func (h handler) WithGroup(name string) slog.Handler {
 }
 
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
+	if h.observes(r.Level) {
+		(*h.queue.observer.Load())(r)
+		if !h.next.Enabled(ctx, r.Level) {
+			return nil
+		}
+	}
 	copied := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	for a := range r.Attrs {
 		copied.AddAttrs(slog.Attr{Key: a.Key, Value: copySlice(a.Value.Resolve())})
@@ -104,7 +124,8 @@ type entry struct {
 }
 
 type queue struct {
-	root slog.Handler // receives the warnings about lost records
+	root     slog.Handler // receives the warnings about lost records
+	observer atomic.Pointer[func(slog.Record)]
 
 	mu        sync.Mutex
 	entries   []entry

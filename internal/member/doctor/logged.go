@@ -1,0 +1,220 @@
+package doctor
+
+import (
+	"log/slog"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
+)
+
+// warningRule turns a logged warning into a finding. A rule exists only for a problem that no
+// examination measures. docs/reference/diagnosis.md says why the other warnings have none.
+type warningRule struct {
+	messages []string // prefixes
+	cause    string   // if set, the attribute "cause" must have this value
+	kind     string
+	// shown lists the attributes that the finding repeats. They must contain no key or value.
+	shown string
+	// lasts is the time from the last warning to the end of the finding. A message with the
+	// prefix endedBy ends it earlier.
+	lasts   time.Duration
+	endedBy string
+	next    string
+}
+
+// Values of warningRule.lasts.
+const (
+	untilRepeated = 75 * time.Second // for a warning that is repeated once per minute
+	untilNoticed  = 15 * time.Minute // for a single event
+	untilRestart  = math.MaxInt64
+)
+
+const (
+	descriptorAdvice = "raise its limit of open files (LimitNOFILE)"
+	callerShed       = "closed connections of the caller that uses the most"
+)
+
+// panicRule applies to each warning with the attribute "panic", whose value can contain user data.
+var panicRule = &warningRule{
+	kind: "panic", shown: "method task", lasts: untilNoticed, next: "report it as a bug, with the stack trace in the log of this member",
+}
+
+// The first matching rule applies.
+var warningRules = []*warningRule{
+	{
+		messages: []string{callerShed}, cause: "too few file descriptors",
+		kind: "descriptors", shown: "cause caller connections", lasts: untilRepeated,
+		next: "restart this caller if it leaks connections or watches; otherwise raise the member's limit of open files (LimitNOFILE)",
+	},
+	{
+		messages: []string{"cannot accept a connection"},
+		kind:     "descriptors", shown: "err", lasts: wiring.Linger, next: descriptorAdvice,
+	},
+	{
+		messages: []string{callerShed},
+		kind:     "refusals", shown: "cause caller connections", lasts: untilRepeated,
+		next: "restart this caller if it leaks connections or watches; otherwise raise the member's limit",
+	},
+	{
+		messages: []string{"closed client connections", "closed a connection"},
+		kind:     "refusals", shown: "caller remote", lasts: wiring.Linger,
+		next: "check the clients for large or slow transfers, or give the member more memory",
+	},
+	{
+		messages: []string{"cannot load the changed certificates"},
+		kind:     "reload", shown: "error", lasts: untilRestart, endedBy: "certificates reloaded",
+		next: "restore or correct the files before the member restarts",
+	},
+	{
+		messages: []string{"received SIGHUP, but some files are invalid"}, // the error can quote a secret setting
+		kind:     "reload", lasts: untilRestart, endedBy: "received SIGHUP and loaded",
+		next: "correct the file that its log names, and send SIGHUP again, before the member restarts",
+	},
+	{
+		messages: []string{"cannot add the token in --root-token-file", "cannot record the revocation of a root token"},
+		kind:     "settings", lasts: untilNoticed, next: "put a new token into the file, or remove the setting root-token-file",
+	},
+	{
+		messages: []string{"a log file was deleted", "a file was deleted or overwritten", "damaged data found on the disk",
+			"writing the damaged or missing file"},
+		kind: "healed", lasts: untilNoticed, next: "check its disk, and that no other program changes its data directory",
+	},
+	{
+		messages: []string{"removing the oldest history, because the disk is nearly full"},
+		kind:     "history", lasts: untilRepeated, next: "free disk space",
+	},
+	{
+		messages: []string{"a file of the journal is damaged", "cannot read a file of the journal", "cannot repair a file of the journal",
+			"cannot verify a file of the journal", "cannot list the files of the journal", "cannot remove purged values"},
+		kind: "history", lasts: untilNoticed, next: "check its disk, and the permissions of its data directory",
+	},
+	{
+		messages: []string{"the DNS port is in use"},
+		kind:     "dns_port", shown: "address", lasts: untilRestart,
+		next: "if it must serve DNS, free the port or set dns-addr, and restart the member",
+	},
+	{
+		messages: []string{"the DNS server has failed"},
+		kind:     "dns", shown: "error", lasts: untilRestart, next: "restart the member",
+	},
+	{
+		messages: []string{"DNS server cannot receive queries"},
+		kind:     "dns", shown: "error", lasts: untilRepeated, next: "remove the cause in the error",
+	},
+	{
+		messages: []string{"DNS server ignores a client"},
+		kind:     "dns", shown: "client", lasts: untilRepeated, next: "if this client needs DNS, add its network to dns-allow",
+	},
+	{
+		messages: []string{"DNS client network exceeds the response rate limit"},
+		kind:     "dns", shown: "client rate", lasts: untilRepeated, next: "give this client a caching resolver, or raise dns-rate",
+	},
+	{
+		messages: []string{"cannot finish a login with a browser"},
+		kind:     "issuer", shown: "issuer", lasts: untilRepeated, next: "its log has the error; check the client ID and the secret of the issuer",
+	},
+	{
+		messages: []string{"failed to export traces or metrics"},
+		kind:     "exporter", shown: "error", lasts: untilRepeated, next: "check the collector, and its address in the settings of the member",
+	},
+	{
+		messages: []string{"ignored a process that does not belong to this cluster"},
+		kind:     "stranger", shown: "reason address", lasts: untilNoticed,
+		next: "if this process should be a member, give it the secret of this cluster",
+	},
+}
+
+func hasAnyPrefix(text string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+}
+
+// attribute returns the value of an attribute of a log line.
+func attribute(line slog.Record, key string) (value string, found bool) {
+	for a := range line.Attrs {
+		if a.Key == key {
+			return a.Value.String(), true
+		}
+	}
+	return "", false
+}
+
+// ruleOf returns the rule for a warning, or nil.
+func ruleOf(line slog.Record) *warningRule {
+	if _, panicked := attribute(line, "panic"); panicked {
+		return panicRule
+	}
+	cause, _ := attribute(line, "cause")
+	for _, rule := range warningRules {
+		if hasAnyPrefix(line.Message, rule.messages) && (rule.cause == "" || rule.cause == cause) {
+			return rule
+		}
+	}
+	return nil
+}
+
+// warnings keeps the latest warning for each [warningRule]. It is safe for concurrent use.
+type warnings struct {
+	mu     sync.Mutex
+	latest map[*warningRule]warning
+}
+
+type warning struct {
+	text string
+	at   time.Time
+}
+
+// observe examines a log line. It does no harm to pass a line twice.
+func (w *warnings) observe(line slog.Record) {
+	if line.Level < slog.LevelWarn {
+		w.end(line.Message)
+		return
+	}
+	rule := ruleOf(line)
+	if rule == nil {
+		return
+	}
+	text := line.Message
+	for key := range strings.FieldsSeq(rule.shown) {
+		if value, found := attribute(line, key); found {
+			text += ", " + key + ": " + value
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.latest == nil {
+		w.latest = map[*warningRule]warning{}
+	}
+	w.latest[rule] = warning{text: text, at: time.Now()}
+}
+
+func (w *warnings) end(message string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	maps.DeleteFunc(w.latest, func(rule *warningRule, _ warning) bool {
+		return rule.endedBy != "" && strings.HasPrefix(message, rule.endedBy)
+	})
+}
+
+func (w *warnings) findings(member string) (found []kv.Finding) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, rule := range append([]*warningRule{panicRule}, warningRules...) {
+		last, logged := w.latest[rule]
+		age := time.Since(last.at)
+		if !logged || age >= rule.lasts {
+			continue
+		}
+		f := kv.NewFinding(rule.kind, member, member+": "+last.text, rule.next)
+		if rule.lasts == untilNoticed && age > wiring.Linger {
+			f.Ended = last.at.UnixMilli() // the finding lingers
+		}
+		found = append(found, f)
+	}
+	return found
+}

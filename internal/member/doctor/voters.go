@@ -1,0 +1,41 @@
+package doctor
+
+import (
+	"fmt"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// missingVoters reports that the cluster has fewer voters than planned. leader is the report of
+// the leader.
+func (d *Doctor) missingVoters(leader *kv.MemberReport) []kv.Finding {
+	state := d.host.Machine
+	members, target := state.Members(), state.VoterTarget()
+	voters := 0
+	for _, m := range members {
+		if !m.Learner {
+			voters++
+		}
+	}
+	if voters >= target || d.host.OperatorManaged {
+		return nil
+	}
+	// The default target is no plan for a member that has always been alone.
+	isPlanned := state.Settings().Voters != 0 || len(members) > 1 || len(state.RemovedIDs()) > 0
+	if !isPlanned {
+		return nil
+	}
+	problem := fmt.Sprintf("the cluster has only %d of %d planned voters", voters, target)
+	return []kv.Finding{kv.NewFinding("voters", "", problem, voterAdvice(len(members) >= target, leader.KeyIDs))}
+}
+
+func voterAdvice(hasEnoughMembers bool, keys *kv.KeyReport) string {
+	const orLower = "; to plan fewer voters, use 'concord cluster autopilot --voters'"
+	switch {
+	case hasEnoughMembers:
+		return "'concord cluster autopilot' shows why a learner has no vote" + orLower
+	case keys != nil && len(keys.Authorities) > 0:
+		return "add machines with 'concord cluster invite' and 'concord join'" + orLower
+	}
+	return "start further members with empty data directories" + orLower
+}

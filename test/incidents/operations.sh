@@ -1,0 +1,71 @@
+# shellcheck shell=bash
+# The incidents of the script run that follow a loss, or a mistake of an operator. The cluster of an incident whose name begins with
+# installed_ comes from 'concord init --start' and 'concord join'.
+
+join_cluster() { launch "$1" join "$(c cluster invite | grep -o 'sk_concord_join_\S*')" --dir "n$1/member" --name "n$1"; }
+install_cluster() {
+	unset CONCORD_ENDPOINTS CONCORD_TOKEN_FILE
+	launch 1 init n1/member --start --cluster test --name n1
+	await grep Ctrl-C n1.log
+	on 1 "$CONCORD" token create --profile "$PWD/n1/member" --name admin --role root --login | c login
+	join_cluster 2 && join_cluster 3
+}
+take_image() { stop "$1" && cp -a "n$1/data" "n$1/image" && start "$1" && await prints '^3 of 3' c cluster status; }
+boot_image() { rm -r "n$1/data" && mv "n$1/image" "n$1/data" && start "$1"; }
+start_empty() { mv "n$1/data" "n$1/old" && start "$1"; }
+
+incident_new_addresses() {
+	for i in 1 2 3; do stop $i KILL && on $i ip addr flush dev eth0 && on $i ip addr add 10.0.0.2$i/24 dev eth0; done
+	start 1 && start 2 && start 3
+	export CONCORD_ENDPOINTS=10.0.0.21:2379
+	finds 'n1: its address has changed' 'start the other members again'
+	prints "next: start the other members again with 'join" c cluster status
+	for i in 2 3; do stop $i && seeds=$(grep -oP "'join: \K[^']+" advice) start $i; done
+	recovers
+}
+incident_old_image() {
+	take_image 3 && c put late 1 && c get late --endpoints 10.0.0.3:2379
+	stop 3 && boot_image 3
+	finds 'n3: its data was older than what it had acknowledged' 'then delete /'
+	rm -r "$(grep -o '/run/test/.*' advice)"
+	recovers
+	c get late --endpoints 10.0.0.3:2379
+}
+incident_lost_machine() {
+	drop 3 && stop 3 KILL
+	finds 'n3 has not responded' 'gone for good'
+	follow 'cluster remove'
+	first 'only . of 3 planned voters'
+	if grep n3 output; then return 1; fi
+	finds 'planned voters' 'start further members'
+	start 4 && recovers
+}
+incident_two_clusters() {
+	stop 1 KILL && stop 2 KILL && stop 3 KILL
+	c cluster recover n1/data --yes && start 1
+	export CONCORD_ENDPOINTS=10.0.0.1:2379
+	await c put recovered 1
+	finds 'only 1 of 3 planned voters' 'start further members'
+	start 2 && start 3
+	CONCORD_ENDPOINTS=10.0.0.2:2379 await prints 'next: end the conflict' c cluster status
+	[ "$(grep -c 'Choose between two clusters' output)" = 1 ]
+	finds 'before the recovery.*last write here: 2.*there: 2' 'stop the members of one side'
+	stop 2 && stop 3 && start_empty 2 && start_empty 3
+	recovers
+	c get recovered
+}
+incident_installed_lost_keys() {
+	rm -r n3/member/keys
+	finds 'n3 cannot restart with its key files' "run 'concord join'"
+	stop 3
+	finds 'n3 .*connection refused' 'the log names the next step'
+	prints "'concord join' with the new token" on 3 env -C n3/member "$CONCORD" serve --config concord.yaml
+	join_cluster 3 && recovers
+}
+incident_installed_little_memory() {
+	for i in {1..70}; do head -c 1000000 /dev/zero | c put "app/$i" -; done
+	CONCORD_MEMORY_LIMIT=64MiB join_cluster 4
+	await grep 'n4 was started, but is not ready: the memory limit' n4.log
+	finds 'memory limit of learner n4' 'raise its limit'
+	stop 4 && join_cluster 4 && recovers
+}
