@@ -64,6 +64,20 @@ func TestNewAddressReplacesTheAdviceToRecover(t *testing.T) {
 	wantPrefix(t, "next step of the first finding", o.Findings()[0].Next, "set join")
 }
 
+func TestMemberWithoutKeyFilesStopsOnlyIfItCanJoin(t *testing.T) {
+	for _, c := range []struct {
+		tolerance    int
+		others, want string
+	}{{1, "", "restore the files; or"}, {0, "", "do not stop it"}, {1, "gone", "do not stop it"}} {
+		o := overviewOf("n1", "n2", "n3")
+		o.Tolerance = &c.tolerance
+		for i, problem := range []string{"gone", c.others, c.others} {
+			o.Members[i].Report.KeyIDs = &KeyReport{Problem: problem}
+		}
+		wantPrefix(t, "next step", o.Findings()[0].Next, c.want)
+	}
+}
+
 func TestAdviceAfterLostData(t *testing.T) {
 	o := overviewOf("n1", "n2!", "n3!")
 	o.Members[2].LostData = true

@@ -95,9 +95,7 @@ func (o *Overview) keyFindings() (all findings) {
 		}
 		keys := m.Report.KeyIDs
 		if keys.Problem != "" {
-			all.add("keys", m.Label(), "restore the files; if 'concord init --start' or 'concord join' has written them, "+
-				"stop the member, and run 'concord join' on its machine with a new token", "%s cannot restart with its key files: %s",
-				m.Label(), keys.Problem)
+			all.add("keys", m.Label(), o.keyFileAdvice(), "%s cannot restart with its key files: %s", m.Label(), keys.Problem)
 		}
 		pending, transition = pending || keys.Pending && !keys.Transition, transition || keys.Transition
 		twoAuthorities = twoAuthorities || len(keys.Authorities) > 1
@@ -124,4 +122,17 @@ func (o *Overview) keyFindings() (all findings) {
 			"the members have several certificate authorities, so a replacement of the keys is incomplete")
 	}
 	return all
+}
+
+// keyFileAdvice returns the advice for a running member with unusable key files. After a stop, it
+// gets new files only from a cluster that still has a majority, and a member with good files.
+func (o *Overview) keyFileAdvice() string {
+	survivesStop := o.Tolerance != nil && *o.Tolerance > 0
+	hasGoodFiles := func(m MemberOverview) bool {
+		return m.Report != nil && m.Report.KeyIDs != nil && m.Report.KeyIDs.Problem == ""
+	}
+	if !survivesStop || !slices.ContainsFunc(o.Members, hasGoodFiles) {
+		return "do not stop it; create a backup, and restore the files from another member or from your archive"
+	}
+	return "restore the files; or, for one member at a time, stop it and run 'concord join' on its machine with a new token"
 }

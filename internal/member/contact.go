@@ -162,8 +162,8 @@ func (n *Node) addressCondition() *kv.Condition {
 	return &kv.Condition{
 		Name: "address", Minor: true,
 		Reason: "its address has changed from " + listed[0] + " to " + own[0] + ", and it finds no other member",
-		Next: "start the other members again with 'join: " + own[0] + "' in their settings (flag --join); " +
-			"if their data is lost, see guides/repair.md",
+		Next: "if the other members have new addresses too, restart them with 'join: " + own[0] + "' in their settings (flag --join); " +
+			"otherwise check that they run, and the firewall",
 	}
 }
 

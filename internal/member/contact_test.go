@@ -142,7 +142,7 @@ func TestLoneVoterKeepsDataUntilOperatorDecides(t *testing.T) {
 				}
 				f.waitPut(3, true)
 				for _, i := range []int{0, 3} {
-					if next := f.conflictCondition(i).Next; !strings.Contains(next, "recovered data, stop all old members, rename") {
+					if next := f.conflictCondition(i).Next; !strings.Contains(next, "Choose between two clusters") {
 						t.Errorf("next step of member %d: %q, want the choice between the histories", i+1, next)
 					}
 				}

@@ -18,8 +18,8 @@ incident_new_addresses() {
 	for i in 1 2 3; do stop $i KILL && on $i ip addr flush dev eth0 && on $i ip addr add 10.0.0.2$i/24 dev eth0; done
 	start 1 && start 2 && start 3
 	export CONCORD_ENDPOINTS=10.0.0.21:2379
-	finds 'n1: its address has changed' 'start the other members again'
-	prints "next: start the other members again with 'join" c cluster status
+	finds 'n1: its address has changed' 'new addresses too, restart them'
+	prints "next: .* restart them with 'join" c cluster status
 	for i in 2 3; do stop $i && seeds=$(grep -oP "'join: \K[^']+" advice) start $i; done
 	recovers
 }
@@ -68,4 +68,54 @@ incident_installed_little_memory() {
 	await grep 'n4 was started, but is not ready: the memory limit' n4.log
 	finds 'memory limit of learner n4' 'raise its limit'
 	stop 4 && join_cluster 4 && recovers
+}
+
+schedule_backups() { mkdir -p "$1" && c backup schedule "$PWD/$1" && await prints kept c backup dump "$PWD/$1"; }
+write_late() { await c put late 1 && await prints '"late"' c backup dump "$PWD/backups"; }
+
+incident_old_images() {
+	schedule_backups backups
+	for i in 3 2 1; do stop $i && cp -a n$i/data n$i/image; done
+	start 1 && start 2 && start 3 && write_late
+	stop 1 KILL && stop 2 KILL && stop 3 KILL
+	boot_image 1 && boot_image 2 && boot_image 3
+	finds 'backups .* that this cluster lacks' 'read them'
+	follow 'backup dump' >lost.jsonl
+	grep '"late"' lost.jsonl | c load -
+	c get late
+}
+incident_hung_backups() {
+	mount_disk n4 && schedule_backups n4/backups
+	fsfreeze -f n4 && keep c put k v
+	expect 'backups.*not respond' 'check the storage' fsfreeze -u n4
+}
+
+# restore_cluster SOURCE MACHINE... follows the guide: n1 restores the backup, and the machines join it.
+restore_cluster() {
+	local i token
+	for i in 1 "${@:2}"; do mv "n$i/member/data" "n$i/old"; done
+	rm n1.log && launch 1 init n1/member --start --cluster test --restore "$PWD/$1"
+	await grep Ctrl-C n1.log
+	token=$(grep -m 1 -o 'sk_concord_join_\S*' n1.log)
+	for i in "${@:2}"; do launch "$i" join "$token" --dir "n$i/member"; done
+	await c login --refresh --yes
+	await prints '^3 of 3' c cluster status
+}
+incident_installed_newer_backups() {
+	schedule_backups backups
+	await c login --refresh --yes
+	stop 1 && write_late
+	stop 2 KILL && stop 3 KILL
+	prints 'is NEWER than this member' on 1 "$CONCORD" cluster recover n1/member/data
+	grep 'To keep them' output >found
+	restore_cluster backups 2 3
+	c get late
+}
+incident_installed_replaced_machine() {
+	c backup create old.backup
+	stop 3 && c cluster remove n3 && join_cluster 4
+	await prints '^3 of 3' c cluster status
+	stop 1 KILL && stop 2 KILL && stop 4 KILL
+	restore_cluster old.backup 2 4
+	on 4 "$CONCORD" cluster status --profile "$PWD/n4/member" -o value >found
 }

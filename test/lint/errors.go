@@ -88,6 +88,7 @@ var embedded = strings.Fields(`. kv client config coord history service server i
 // must not suggest a concord command.
 var statusReports = []string{
 	"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.removalAdvice", "kv.majorityAdvice", "internal/member/doctor.voterAdvice",
+	"kv.keyFileAdvice", "internal/api/wire.newerBackups",
 }
 
 // checkCommandAdvice reports string literals that mention a concord command in the packages that other programs use as libraries.

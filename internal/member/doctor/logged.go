@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"log/slog"
 	"maps"
 	"math"
@@ -109,7 +110,7 @@ var warningRules = []*warningRule{
 	},
 	{
 		messages: []string{"DNS server ignores a client"},
-		kind:     "dns", shown: "client", lasts: untilRepeated, next: "if this client needs DNS, add its network to dns-allow",
+		kind:     "stranger", shown: "client", lasts: untilRepeated, next: "if this client needs DNS, add its network to dns-allow",
 	},
 	{
 		messages: []string{"DNS client network exceeds the response rate limit"},
@@ -161,7 +162,12 @@ func ruleOf(line slog.Record) *warningRule {
 // warnings keeps the latest warning for each [warningRule]. It is safe for concurrent use.
 type warnings struct {
 	mu     sync.Mutex
-	latest map[*warningRule]warning
+	latest map[warningID]warning
+}
+
+type warningID struct {
+	rule *warningRule
+	cert string // the attribute "cert": the reload of one certificate does not repair another
 }
 
 type warning struct {
@@ -171,8 +177,9 @@ type warning struct {
 
 // observe examines a log line. It does no harm to pass a line twice.
 func (w *warnings) observe(line slog.Record) {
+	cert, _ := attribute(line, "cert")
 	if line.Level < slog.LevelWarn {
-		w.end(line.Message)
+		w.end(line.Message, cert)
 		return
 	}
 	rule := ruleOf(line)
@@ -188,26 +195,29 @@ func (w *warnings) observe(line slog.Record) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.latest == nil {
-		w.latest = map[*warningRule]warning{}
+		w.latest = map[warningID]warning{}
 	}
-	w.latest[rule] = warning{text: text, at: time.Now()}
+	w.latest[warningID{rule: rule, cert: cert}] = warning{text: text, at: time.Now()}
 }
 
-func (w *warnings) end(message string) {
+func (w *warnings) end(message, cert string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	maps.DeleteFunc(w.latest, func(rule *warningRule, _ warning) bool {
-		return rule.endedBy != "" && strings.HasPrefix(message, rule.endedBy)
+	maps.DeleteFunc(w.latest, func(id warningID, _ warning) bool {
+		return id.cert == cert && id.rule.endedBy != "" && strings.HasPrefix(message, id.rule.endedBy)
 	})
 }
 
 func (w *warnings) findings(member string) (found []kv.Finding) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, rule := range append([]*warningRule{panicRule}, warningRules...) {
-		last, logged := w.latest[rule]
+	inOrderOfRules := func(a, b warningID) int {
+		return cmp.Or(slices.Index(warningRules, a.rule)-slices.Index(warningRules, b.rule), cmp.Compare(a.cert, b.cert))
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(w.latest), inOrderOfRules) {
+		rule, last := id.rule, w.latest[id]
 		age := time.Since(last.at)
-		if !logged || age >= rule.lasts {
+		if age >= rule.lasts {
 			continue
 		}
 		f := kv.NewFinding(rule.kind, member, member+": "+last.text, rule.next)

@@ -34,14 +34,15 @@ func TestWarningsOfTheServerAreFindings(t *testing.T) {
 		}
 		log.Error("a request handler panicked", "method", "Range", "panic", "a value", "stack", "a trace")
 		log.Warn(callerShed, "cause", "too few file descriptors", "caller", "token:leaky")
-		log.Error("cannot load the changed certificates")
+		log.Error("cannot load the changed certificates", "cert", "peer.pem")
+		log.Info("certificates reloaded", "cert", "client.pem")
 		log.Warn("changed the log level")
 		const reload = "reload n1: cannot load the changed certificates"
 		check("panic n1: a request handler panicked, method: Range",
 			"descriptors n1: "+callerShed+", cause: too few file descriptors, caller: token:leaky", reload)
 		time.Sleep(untilNoticed)
 		check(reload)
-		log.Info("certificates reloaded")
+		log.Info("certificates reloaded", "cert", "peer.pem")
 		check()
 		logqueue.Flush(log)
 		if strings.Count(output.String(), "\n") != 2 {

@@ -61,11 +61,20 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.checkState(r.Time)
 		e.all = append(e.all, e.missingVoters(r)...)
 	}
-	e.all = append(e.all, e.warnings.findings(h.Name)...)
+	e.checkWarnings(r.KeyIDs)
 	if s := e.server.Load(); s != nil {
 		e.all = append(e.all, s.Own(h.Name)...)
 	}
 	return e.seen.confirmed(e.all)
+}
+
+func (e *ownExamination) checkWarnings(keys *kv.KeyReport) {
+	hasBadKeyFiles := keys != nil && keys.Problem != "" // the finding "keys" has the better advice
+	for _, f := range e.warnings.findings(e.host.Name) {
+		if f.Kind != "reload" || !hasBadKeyFiles {
+			e.all = append(e.all, f)
+		}
+	}
 }
 
 func (e *ownExamination) checkDisk() {

@@ -108,12 +108,13 @@ const (
 
 func urgencyOf(f kv.Finding, isMeasured bool) urgency {
 	isSingleCrash := f.Kind == "crash" && f.Count <= 1 // the member runs again
+	isOldRepair := f.Kind == "healed" && f.Millis > untilNoticed.Milliseconds()
 	switch {
 	case f.Ended != 0:
 		return over
 	case f.Severity == kv.SeverityInfo:
 		return informative
-	case !isMeasured || isSingleCrash:
+	case !isMeasured || isSingleCrash || isOldRepair:
 		return justOver
 	}
 	return ongoing

@@ -35,7 +35,7 @@ func voterAdvice(hasEnoughMembers bool, keys *kv.KeyReport) string {
 	case hasEnoughMembers:
 		return "'concord cluster autopilot' shows why a learner has no vote" + orLower
 	case keys != nil && len(keys.Authorities) > 0:
-		return "add machines with 'concord cluster invite' and 'concord join'" + orLower
+		return "add machines with 'concord cluster invite' and 'concord join', or on Kubernetes add replicas" + orLower
 	}
-	return "start further members with empty data directories" + orLower
+	return "start further members with empty data directories, or on Kubernetes add replicas" + orLower
 }

@@ -162,7 +162,8 @@ func (s *Source) reload() *credentials {
 			s.versions = versions
 		}
 		if err.Error() != s.lastError {
-			s.log.Error("cannot load the changed certificates; continuing with the previous ones", "error", err)
+			s.log.Error("cannot load the changed certificates; continuing with the previous ones",
+				"cert", cmp.Or(s.files.Cert, s.files.Authority), "error", err)
 		}
 		s.lastError = err.Error()
 		return s.current
