@@ -157,11 +157,13 @@ func (s *Source) reload() *credentials {
 	if err != nil {
 		// Remember the versions of invalid files, so that they are not loaded again until they change. Do not do this after a read
 		// error, which may be temporary.
+		s.versions = nil
 		if readErr := (*fs.PathError)(nil); !errors.As(err, &readErr) {
 			s.versions = versions
 		}
 		if err.Error() != s.lastError {
-			s.log.Error("cannot load the changed certificates; continuing with the previous ones", "error", err)
+			s.log.Error("cannot load the changed certificates; continuing with the previous ones",
+				"cert", cmp.Or(s.files.Cert, s.files.Authority), "error", err)
 		}
 		s.lastError = err.Error()
 		return s.current
