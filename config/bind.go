@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"log/slog"
 	"reflect"
 	"sync"
 	"sync/atomic"
@@ -36,10 +37,14 @@ type Binding[T any] struct {
 	ended    bool
 }
 
-// Bind fills a struct with the values of the keys that start with prefix. It updates the struct after each
-// change of the keys, until ctx ends or [Binding.Close] is called. It returns an error if the current
-// values are not valid. The keys of locks and queues are ignored. If the prefix has no settings at the start,
-// Bind logs a warning to [log/slog.Default]. If all settings disappear later, the last value remains, as after an invalid change.
+// Bind fills a struct with the values of the keys that start with prefix. It updates the struct
+// after each change of the keys, until ctx ends, the store is closed or [Binding.Close] is called.
+// It returns an error if the current values are not valid. The keys of locks and queues are ignored.
+//
+// A field returns to its default when its key is deleted or expires. Since version 0.6.0, this
+// includes the last key of the prefix. The last valid value remains if a value is invalid, if the
+// prefix loses several keys at once and is then empty, or if the cluster is new and empty. Bind then
+// logs a warning to [log/slog.Default]. It also warns if no key matches a field.
 //
 // defaults contains the values of fields without a key. The key of a field is prefix, followed by the
 // name in the tag json, or by the name of the field in lower case. A nested struct or map, or a pointer to
@@ -58,9 +63,18 @@ func Bind[T any](ctx context.Context, s kv.Store, prefix string, defaults T) (*B
 }
 
 func fieldDecoder[T any](prefix string, defaults T) func(*View) (T, error) {
+	warned := false
 	return func(v *View) (T, error) {
 		value := clone(defaults)
-		return value, errors.Join(fill(&value, prefix, v.Keys), validate(&value))
+		found, err := fill(&value, prefix, v.Keys)
+		if err := errors.Join(err, validate(&value)); err != nil {
+			return value, err
+		}
+		if !found && !warned {
+			slog.Warn("the prefix has no settings, so the program uses its defaults", "prefix", prefix, "unmatched_keys", len(v.Keys))
+		}
+		warned = !found
+		return value, nil
 	}
 }
 
@@ -93,7 +107,7 @@ func validate(value any) error {
 // follows all keys that start with prefix.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
 	from := source{ctx, s, prefix, single}
-	decode = guardMissing(from, decode)
+	g := guard[T]{source: from, decode: decode}
 	return start(ctx, from, func(ctx context.Context, b *Binding[T]) error {
 		var last *View
 		for all, err := range follow(ctx, s, prefix, single) {
@@ -105,7 +119,7 @@ func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, de
 				continue
 			}
 			last = view
-			value, err := decode(view)
+			value, err := g.value(ctx, view, 0)
 			if err != nil && !b.hasValue.Load() {
 				return err
 			}
@@ -143,6 +157,7 @@ func (b *Binding[T]) setResult(value T, view *View, err error) {
 	b.seen, b.outage = view, nil
 	b.mu.Unlock()
 	if err != nil {
+		slog.Warn("the program keeps its last valid settings", "prefix", b.source.prefix, "revision", view.Revision, "error", err)
 		b.set(nil, view.Revision, err)
 	} else {
 		b.set(&value, view.Revision, nil)
@@ -182,7 +197,7 @@ func (b *Binding[T]) Revision() kv.Revision {
 }
 
 // Err returns nil if the value from [Binding.Get] is up to date. Otherwise it returns the reason:
-//   - The keys are gone, or have invalid values.
+//   - The keys have invalid values, or have vanished together; see [Bind].
 //   - The value comes from a cache; see [CachedError].
 //   - The store is unavailable.
 //   - The binding has ended.

@@ -44,6 +44,7 @@ func (e *CachedError) Unwrap() error { return e.Err }
 
 // BindCached is like [Bind], but saves the keys of each valid value in a file. If the store is unavailable at the start, or
 // its values are invalid or gone, the binding uses the saved keys until the store provides valid ones.
+// The deletion or expiry of the last single key restores its default, also in the file.
 //
 // A file that is damaged, or is for another cluster or prefix, is not used. If the cluster from which the keys were saved rejects the
 // credential that read them, the saved keys are erased. BindCached returns an error if the path contains a file that is not a cache.
@@ -52,22 +53,21 @@ func (e *CachedError) Unwrap() error { return e.Err }
 // a client must therefore pass on the methods Endpoints, RespondingCluster and CredentialID. Unlike Bind, BindCached reads
 // all keys of the prefix again after each change.
 func BindCached[T any](ctx context.Context, s kv.Store, prefix string, defaults T, c Cache) (*Binding[T], error) {
-	f := &cachedFollower[T]{source: source{ctx, s, prefix, false}, decode: fieldDecoder(prefix, defaults)}
+	f := &cachedFollower[T]{guard: guard[T]{source: source{ctx, s, prefix, false}, decode: fieldDecoder(prefix, defaults)}}
 	return f.bind(ctx, s, c, fmt.Sprintf("the prefix %q", prefix))
 }
 
 // BindJSONCached is like [BindJSON], but also caches the configuration in a local file for use during an outage; see [BindCached].
 func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults T, c Cache) (*Binding[T], error) {
-	f := &cachedFollower[T]{source: source{ctx, s, key, true}, decode: jsonDecoder(key, defaults)}
+	f := &cachedFollower[T]{guard: guard[T]{source: source{ctx, s, key, true}, decode: jsonDecoder(key, defaults)}}
 	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))
 }
 
 // cachedFollower keeps a decoded configuration of type T and its cache file up to date. After each change, it reads the keys again
 // instead of using the watch event. The cache needs the cluster ID, which events do not contain.
 type cachedFollower[T any] struct {
-	source source
-	decode func(*View) (T, error)
-	cache  *lastgood.Cache
+	guard[T]
+	cache *lastgood.Cache
 
 	last  *View     // the last keys that were read from the store; nil before its first response
 	saved time.Time // zero unless the value of the binding is from the cache
@@ -88,7 +88,6 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	if f.cache, err = lastgood.Open(s, o); err != nil {
 		return nil, err
 	}
-	f.decode = guardMissing(f.source, f.decode)
 	return start(ctx, f.source, func(ctx context.Context, b *Binding[T]) error {
 		defer f.cache.Close()
 		keys := keymirror.NewTracker(s)
@@ -127,18 +126,19 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 			return err
 		}
 		if starting {
-			_ = f.fallback(ctx, b, err) // if the cache has no usable values, the start keeps waiting for the store
+			_ = f.fallback(ctx, b, err, nil) // if the cache has no usable values, the start keeps waiting for the store
 		}
 		return nil
 	}
 	gone := len(view.Keys) == 0 && !f.source.single
-	// If the store has no keys under the prefix at startup, use the cache file. Otherwise the application would start with its default
-	// values, and the good values in the cache file would be overwritten.
-	if starting && gone && f.fallback(ctx, b, f.source.goneError()) == nil {
+	// A new copy decides like one that has run with the saved keys. Otherwise a deleted prefix would
+	// overwrite the good values in the file.
+	isLoss := func() bool { return f.isLoss(limited, view, snapshot.ClusterID()) }
+	if starting && gone && f.fallback(ctx, b, f.source.goneError(), isLoss) == nil {
 		f.last = view
 		return nil
 	}
-	value, err := f.decode(view)
+	value, err := f.value(limited, view, snapshot.ClusterID())
 	if err == nil {
 		f.cache.Save(snapshot)
 		f.saved = time.Time{}
@@ -148,24 +148,25 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 	changed := !sameKeys(f.last, view) || err == nil && b.Err() != nil
 	f.last = view
 	if starting && err != nil {
-		return f.fallback(ctx, b, err)
+		return f.fallback(ctx, b, err, nil)
 	} else if changed {
 		b.setResult(value, view, err)
 	}
 	return nil
 }
 
-func (f *cachedFollower[T]) fallback(ctx context.Context, b *Binding[T], cause error) error {
+// fallback gives b the saved value. If needed is not nil, it is called after the guard has seen the
+// saved keys, and decides whether they are used.
+func (f *cachedFollower[T]) fallback(ctx context.Context, b *Binding[T], cause error, needed func() bool) error {
 	return f.cache.Fallback(ctx, cause, func(s *keymirror.Snapshot) error {
 		view, err := f.source.read(ctx, s)
 		if err != nil {
 			return err
 		}
-		neverConfigured := len(view.Keys) == 0 && errors.Is(cause, kv.ErrKeyNotFound)
-		if neverConfigured {
-			return errors.New("it contains no settings")
+		value, err := f.value(ctx, view, s.ClusterID())
+		if err == nil && needed != nil && !needed() {
+			return errors.New("it contains no settings, or only deleted ones")
 		}
-		value, err := f.decode(view)
 		if err == nil {
 			f.saved = s.Record().Time
 			b.set(&value, view.Revision, &CachedError{Saved: f.saved, Err: cause})

@@ -78,8 +78,12 @@ func TestBindCached(t *testing.T) {
 			t.Fatal(err)
 		}
 		restart()
-		time.Sleep(time.Second)
-		expect(3*time.Second, true)
+		expect(0, false)
+		s.silent.Store(true)
+		restart()
+		expect(0, true)
+		s.silent.Store(false)
+		time.Sleep(2 * time.Second)
 		put("3s")
 		expect(3*time.Second, false)
 

@@ -10,15 +10,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// fill sets the fields of the struct to which target points. It returns the errors of all keys.
-func fill(target any, prefix string, keys map[string]kv.KeyValue) error {
+// fill sets the fields of the struct to which target points, and reports whether any key matches a
+// field. It returns the errors of all keys.
+func fill(target any, prefix string, keys map[string]kv.KeyValue) (found bool, _ error) {
 	v := reflect.ValueOf(target).Elem()
 	if v.Kind() != reflect.Struct {
-		return kv.Errorf(kv.InvalidArgument, "config: the type %v is not a struct; use BindJSON for a single key", v.Type())
+		return false, kv.Errorf(kv.InvalidArgument, "config: the type %v is not a struct; use BindJSON for a single key", v.Type())
 	}
 	f := filler{prefix: prefix, keys: keys, names: slices.Sorted(maps.Keys(keys))}
-	f.fields(v, "", nil)
-	return errors.Join(f.errs...)
+	found = f.fields(v, "", nil)
+	return found, errors.Join(f.errs...)
 }
 
 // filler fills a Go value, such as a struct, from the keys of the store. Each method reports whether it has found a matching key. The

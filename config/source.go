@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"time"
 
@@ -50,35 +49,6 @@ func sameKeys(a, b *View) bool {
 	return a != nil && maps.EqualFunc(a.Keys, b.Keys, func(x, y kv.KeyValue) bool {
 		return x.ModRevision == y.ModRevision && bytes.Equal(x.Value, y.Value)
 	})
-}
-
-func (s source) goneError() error {
-	return kv.Errorf(kv.NotFound, "config: all settings of %q are gone: %w", s.prefix, kv.ErrKeyNotFound)
-}
-
-// guardMissing makes the decode callback fail if all configuration keys have disappeared. This keeps a deleted prefix or an empty new
-// cluster from resetting a running application to its defaults.
-func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
-	// A configuration in a single key is not guarded. Deleting that key resets the configuration to its defaults.
-	if from.single {
-		return decode
-	}
-	hadSettings := false
-	return func(v *View) (value T, err error) {
-		missing := len(v.Keys) == 0
-		if missing && hadSettings {
-			return value, from.goneError()
-		}
-		value, err = decode(v)
-		if err != nil {
-			return value, err
-		}
-		if missing {
-			slog.Warn("the prefix has no settings, so the program uses its defaults", "prefix", from.prefix)
-		}
-		hadSettings = !missing
-		return value, nil
-	}
 }
 
 // probeInterval is how often a test read checks that the store responds. It is also the timeout of each test read.

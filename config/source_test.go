@@ -56,14 +56,16 @@ func TestErrReportsAnOutage(t *testing.T) {
 	})
 }
 
-func TestValueOutlivesItsKeys(t *testing.T) {
+func TestBindingEndsWithItsMember(t *testing.T) {
 	eachBinding(t, func(t *testing.T, c *concordtest.Cluster, b *config.Binding[field[int]]) {
-		if _, err := kv.Delete(t.Context(), c.Node(0), "app/v"); err != nil {
+		if err := errors.Join(b.Report("web"), c.Node(2).Close()); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
-		if b.Get().V != 1 || !errors.Is(b.Err(), kv.ErrKeyNotFound) {
-			t.Errorf("got %v, %v; want 1 and %v", b.Get(), b.Err(), kv.ErrKeyNotFound)
+		closed := time.Now()
+		for range b.Changes(t.Context()) {
+		}
+		if !errors.Is(b.Err(), kv.ErrClosed) || time.Since(closed) > 0 {
+			t.Errorf("got %v after %v, want %v at once", b.Err(), time.Since(closed), kv.ErrClosed)
 		}
 	})
 }

@@ -1,5 +1,6 @@
 """The keys and values that a configuration contains."""
 
+import asyncio
 import json
 from decimal import Decimal
 from pathlib import Path
@@ -7,6 +8,8 @@ from typing import Annotated, Any, Literal
 
 import pydantic
 from support import Case, command, until
+
+from concord._config import ConfigKeys
 
 TABLE = json.loads(Path(__file__).parents[3].joinpath("test/testdata/settings.json").read_text())["keys"]
 SETTINGS = [case for case in TABLE if not case.get("ignored")]
@@ -63,6 +66,25 @@ class Config(Case):
         self.client.put("missing/port", "1")
         until(lambda: config.value)
         self.client.delete("missing/port")
+        until(lambda: not config.value)
+        self.assertIsNone(config.error)
+        self.client.put("missing/port", "1")
+        self.client.put("missing/host", "a")
+        command("del", "missing/", "--prefix")
         until(lambda: "LookupError" in command("readers", "missing/"))
-        self.assertEqual(config.value, {"port": "1"})
+        self.assertEqual(config.value, {"port": "1", "host": "a"})
         self.assertIsInstance(config.error, LookupError)
+
+    def test_last_key_is_missing_after_a_reset(self) -> None:
+        put = {"type": "put", "key": "app/flag", "value": "on"}
+        for revision, cluster, lost in [(9, "a", False), (9, "b", True), (1, "a", True)]:
+            keys = ConfigKeys("app/")
+            asyncio.run(keys.update({"reset": True, "revision": 5, "position": "5@a", "events": [put]}))
+            asyncio.run(keys.update({"reset": True, "revision": revision, "position": f"{revision}@{cluster}", "events": []}))
+            self.assertEqual(keys.lost, lost, (revision, cluster))
+
+    def test_prefix_without_a_slash(self) -> None:
+        self.client.put("slashless/port", "1")
+        with self.assertLogs("concord") as logs:
+            self.client.config("slashless")
+        self.assertIn("does not end with a slash", logs.output[0])

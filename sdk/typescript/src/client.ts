@@ -122,7 +122,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Follows the keys that start with `prefix`. `parse` receives the values of one revision. If it throws for the first state,
-   * this call rejects. Later, the last valid value remains in use, also if all keys disappear. Locks and queues are ignored.
+   * this call rejects. Later, the last valid value remains in use. It also remains if the last keys vanish at once or the
+   * cluster is new and empty, but not after the deletion or expiry of the last single key. Locks and queues are ignored.
    */
   config(prefix: string, parse: undefined, options: Nested): Promise<Live<NestedValues>>;
   config(prefix: string, parse?: undefined, options?: Flat): Promise<Live<ConfigValues>>;
@@ -131,18 +132,21 @@ export class Client implements AsyncDisposable {
   async config(prefix: string, parse: (values: never) => unknown = identity, options: ConfigOptions = {}): Promise<Live<unknown>> {
     const { nested, report, signal, ...rest } = options;
     rejectUnknown(rest);
-    if (nested && prefix && !prefix.endsWith('/')) throw new TypeError('the prefix of a nested configuration must end with a slash');
+    if (prefix && !prefix.endsWith('/')) {
+      if (nested) throw new TypeError('the prefix of a nested configuration must end with a slash');
+      this.#transport.warn('the prefix does not end with a slash', new RangeError(`the key ${prefix}/port has the name /port`));
+    }
     const query = { prefix: toBuffer(prefix), initial: true };
     const stream = new Stream<Schemas['Changes']>(this.#transport, { method: 'GET', path: '/v1/watch', query });
     const reporter = report ? new Reporter(this.#transport, prefix, String(report), stream.scope.signal) : undefined;
     const model = parse as (values: NestedValues) => unknown;
     const keys = new ConfigKeys(prefix);
     let hadSettings = false;
-    const decode = decoder((data: Schemas['Changes']) => keys.update(data), (texts) => {
+    const decode = decoder((data: Schemas['Changes']) => keys.update(data, stream.position), (texts) => {
       const convert = async () => {
         const missing = Object.keys(texts).length === 0;
         // A deleted prefix or an empty cluster must not switch a running program to its defaults.
-        if (missing && hadSettings) throw new RangeError(`all settings of ${JSON.stringify(prefix)} are gone`);
+        if (missing && hadSettings && keys.lost) throw new RangeError(`all settings of ${JSON.stringify(prefix)} are gone`);
         const value = await (nested ? parseNested(model, texts) : model({ ...texts }));
         if (missing) this.#transport.warn('the program uses its defaults', new RangeError(`${JSON.stringify(prefix)} has no settings`));
         hadSettings = !missing;

@@ -22,10 +22,18 @@ export class ConfigKeys {
   readonly #texts = new Map<string, string>();
   /** The last change of a setting. Locks and jobs do not advance it, because each of them would cause a report. */
   revision = 0;
+  /** The last settings have vanished at once, or together with their cluster. */
+  lost = false;
+  #cluster: string | undefined;
 
   constructor(readonly prefix: string) {}
 
-  update({ reset, events, revision }: Schemas['Changes']): ConfigValues {
+  /** `position` is the ID of the event. */
+  update({ reset, events, revision }: Schemas['Changes'], position = ''): ConfigValues {
+    const cluster = position.split('@')[1];
+    const replaced = cluster !== this.#cluster || revision <= this.revision;
+    this.#cluster = cluster;
+    if (this.#texts.size > 0) this.lost = this.#texts.size > 1 || replaced;
     if (reset) this.#texts.clear();
     let changed = Boolean(reset) || this.revision === 0;
     for (const event of events) {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { z } from 'zod';
+import { ConfigKeys } from '../src/config.js';
 import type { NestedValues } from '../src/index.js';
 import { open, until } from './support.js';
 
@@ -72,6 +73,27 @@ test('missing settings', async () => {
   await client.put('missing/port', '1');
   await until(() => config.value.port);
   await client.delete('missing/port');
+  await until(() => !config.value.port);
+  await client.put('missing/port', '1');
+  await client.put('missing/host', 'a');
+  await client.deletePrefix('missing/');
   await until(() => config.error);
-  assert.deepEqual(config.value, { port: '1' });
+  assert.deepEqual(config.value, { port: '1', host: 'a' });
+});
+
+test('the last key is missing after a reset', () => {
+  for (const [revision, position, lost] of [[9, '9@a', false], [9, '9@b', true], [1, '1@a', true]] as const) {
+    const keys = new ConfigKeys('app/');
+    keys.update({ reset: true, revision: 5, events: [{ type: 'put', key: 'app/flag', value: 'on', mod_revision: 5 }] }, '5@a');
+    keys.update({ reset: true, revision, events: [] }, position);
+    assert.equal(keys.lost, lost, position);
+  }
+});
+
+test('a prefix without a slash', async () => {
+  const warnings: unknown[] = [];
+  await using client = open({ onError: (error) => warnings.push(error) });
+  await client.put('slashless/port', '1');
+  await client.config('slashless');
+  assert.equal(warnings.length, 1);
 });

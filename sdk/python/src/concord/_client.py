@@ -187,18 +187,22 @@ class AsyncClient(Resource):
         """Follow the keys that start with ``prefix``.
 
         ``parse`` runs in a thread, and receives the values of one revision by their names without the prefix. If it raises
-        an exception for the first state, so does this call. Later, the last valid value remains in use, also if all keys
-        disappear. The keys of locks and queues are ignored.
+        an exception for the first state, so does this call. Later, the last valid value remains in use. It also remains if the
+        last keys vanish at once or the cluster is new and empty, but not after the deletion or expiry of the last single key.
+        The keys of locks and queues are ignored.
 
         Args:
             nested: Pass the values as in the file of 'concord apply': with maps, lists, numbers and booleans.
             report: Tell 'concord apply --wait' under this name whether ``parse`` has accepted a change.
         """
-        if nested and prefix and not prefix.endswith("/"):
-            raise ValueError("the prefix of a nested configuration must end with a slash")
+        if prefix and not prefix.endswith("/"):
+            if nested:
+                raise ValueError("the prefix of a nested configuration must end with a slash")
+            log.warning("the prefix %r does not end with a slash, so the key %r has the name '/port'", prefix, prefix + "/port")
 
         def convert(texts: dict[str, str], last_valid: dict[str, str] | None) -> Awaitable[Any]:
-            if not texts and last_valid:  # a deleted prefix or an empty cluster must not switch a running program to its defaults
+            # A deleted prefix or an empty cluster must not switch a running program to its defaults.
+            if not texts and last_valid and keys.lost:
                 raise LookupError(f"all settings of {prefix!r} are gone")
             if not texts:
                 log.warning("the prefix %r has no settings", prefix)

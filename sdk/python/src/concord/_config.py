@@ -24,8 +24,14 @@ class ConfigKeys:
         self.texts: dict[str, str] = {}
         self.revision = 0
         """The last change of a setting. Locks and jobs do not advance it, because each of them would cause a report."""
+        self.lost = False
+        """The last settings have vanished at once, or together with their cluster."""
+        self._cluster = ""
 
     async def update(self, data: Any) -> dict[str, str]:
+        cluster, before = data["position"].partition("@")[2], len(self.texts)
+        replaced = cluster != self._cluster or data["revision"] <= self.revision
+        self._cluster = cluster
         if data.get("reset"):
             self.texts.clear()
         changed = data.get("reset") or not self.revision
@@ -38,6 +44,8 @@ class ConfigKeys:
             elif name in self.texts:
                 del self.texts[name]
                 changed = True
+        if before:
+            self.lost = before > 1 or replaced
         if changed:
             self.revision = data["revision"]
         return dict(self.texts)

@@ -32,7 +32,10 @@ class AsyncLive(Resource, Generic[T]):
         parse: Callable[[Any, Any], Awaitable[T]] | None = None,
         report: Report | None = None,
     ) -> None:
-        """``parse`` receives a new state, and the last valid one of this cluster or None."""
+        """``state_of`` receives the data of an event, with its ID as "position".
+
+        ``parse`` receives a new state, and the last valid one of this cluster or None.
+        """
         self._what = what
         self._request = request
         self._state_of, self._parse, self._report = state_of, parse, report
@@ -70,7 +73,7 @@ class AsyncLive(Resource, Generic[T]):
     async def _start(self, transport: Transport) -> Self:
         stream = Stream(transport, self._request)
         try:
-            await self._update(await stream.read())
+            await self._update(await stream.read(), stream)
             transport.check_open()
         except BaseException:
             stream.close()
@@ -122,9 +125,9 @@ class AsyncLive(Resource, Generic[T]):
                 self._received.set()
             self._disconnected = None
 
-    async def _update(self, data: Any) -> bool:
+    async def _update(self, data: Any, stream: Stream) -> bool:
         """Report whether the state has changed. Parsed values can compare as equal although they differ."""
-        state = await self._state_of(data)
+        state = await self._state_of({**data, "position": stream.position or ""})
         if state == self._state:
             return False
         try:
@@ -136,7 +139,7 @@ class AsyncLive(Resource, Generic[T]):
 
     async def _apply(self, data: Any) -> None:
         try:
-            if await self._update(data):
+            if await self._update(data, self._stream):
                 self._changed.set()
                 self._changed = asyncio.Event()
         except Exception as error:
