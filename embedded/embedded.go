@@ -3,6 +3,7 @@ package embedded
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 
@@ -23,17 +24,26 @@ import (
 //
 // Run returns the errors of work and of the member. The end of ctx is no error, and neither is 'concord cluster leave'. If the other
 // copies have no majority without this one, the error matches [concord.ErrMajorityLost].
+// If the deadline of ctx passes before work was called, it matches [context.DeadlineExceeded].
 func Run(ctx context.Context, work func(ctx context.Context, db *concord.Node) error, opts ...Option) error {
 	c := newConfig(opts)
 	s, err := settings.ForProgram(c.values)
 	if err != nil {
 		return explain(err)
 	}
-	c.program.Main = work
+	pending := work != nil
 	if work == nil {
-		c.program.Main = waitForStop
+		work = waitForStop
 	}
-	return explain(settings.ServeProgram(ctx, s, c.program))
+	c.program.Main = func(ctx context.Context, db *concord.Node) error {
+		pending = false
+		return work(ctx, db)
+	}
+	err = settings.ServeProgram(ctx, s, c.program)
+	if pending && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		err = errors.Join(err, fmt.Errorf("the member was not ready in time, so the work has not started: %w", ctx.Err()))
+	}
+	return explain(err)
 }
 
 func waitForStop(ctx context.Context, _ *concord.Node) error {

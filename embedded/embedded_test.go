@@ -3,6 +3,7 @@ package embedded_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math"
 	"net/http"
 	"os"
@@ -69,6 +70,30 @@ func TestWorkCanWriteDuringTheStop(t *testing.T) {
 		return err
 	}, p.opts...))
 	checkValue(t, p.start().await(), "last")
+}
+
+func TestDeadlineBeforeTheWork(t *testing.T) {
+	t.Parallel()
+	p := newThree(t)[0]
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	err := embedded.Run(ctx, func(context.Context, *concord.Node) error { return nil }, p.opts...)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want %v", err, context.DeadlineExceeded)
+	}
+}
+
+func TestEmptyVariableIsReported(t *testing.T) {
+	t.Setenv("CONCORD_JOIN_ONLY", "")
+	file, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	must(t, err)
+	defer file.Close()
+	p := newProgram(t, embedded.Logger(slog.New(slog.NewTextHandler(file, nil))))
+	must(t, embedded.Run(t.Context(), func(context.Context, *concord.Node) error { return nil }, p.opts...))
+	poll.Until(t, "the warning", func() bool {
+		logged, err := os.ReadFile(file.Name())
+		return err == nil && strings.Contains(string(logged), "variable=CONCORD_JOIN_ONLY")
+	})
 }
 
 func TestInvalidSettings(t *testing.T) {

@@ -39,6 +39,9 @@ func ServeProgram(ctx context.Context, s Member, program Program) (err error) {
 	}
 	p.log = logqueue.Wrap(p.log)
 	defer logqueue.Flush(p.log)
+	for _, name := range emptyVariables(&s) {
+		p.log.Warn("an environment variable is empty, so it has no effect", "variable", name)
+	}
 	if err := p.prepare(&s); err != nil {
 		return err
 	}

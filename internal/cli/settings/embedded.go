@@ -65,6 +65,18 @@ func setFromCode(f *pflag.Flag, value string) error {
 	return nil
 }
 
+// emptyVariables returns the variables of settings that are defined but empty, as after a template
+// with an unset value. They are no error, because deployments use them to select the default.
+func emptyVariables(s *Member) (names []string) {
+	for _, setting := range slices.Sorted(maps.Keys(settingKeys(s))) {
+		name := envvar.OfSetting(setting)
+		if value, defined := os.LookupEnv(name); defined && value == "" {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // checkSingleMember detects incomplete cluster settings, such as a cluster secret without --cluster or --peers. Without this error,
 // each process of the application would silently run its own separate store.
 func (s *Member) checkSingleMember() error {
