@@ -85,8 +85,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 		}
 		res.Revisions, res.Keys = append(res.Revisions, rev), res.Keys+len(batch)
 		marked = p.mark(writeCtx, res.Revisions[0])
-		if err := p.updateRecords(marked, batch, rev); err != nil {
-			res.Warning = "the restored keys may no longer belong to their applied configuration: " + err.Error()
+		if err := p.updateRecords(marked, batch, rev, res.Keys == len(p.Changes)); err != nil {
+			res.Warning = "the restored keys may no longer belong to their applied configuration, and an adoption may remain: " + err.Error()
 		}
 		if p.Progress != nil {
 			p.Progress(res.Keys)

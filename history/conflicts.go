@@ -63,7 +63,7 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 		switch {
 		case modRevision(e.Prev) != modRevision(before.New), (isSelected || e.author == nil) && before.origin != expected:
 			return Changed
-		case e.Prev == nil && hidesKeys(gaps, before.revision+1, e.revision-1):
+		case e.Prev == nil && hasGap(gaps, kv.SeriesMain, before.revision+1, e.revision-1):
 			return Unverified
 		case isSelected:
 			expected, rest, states = e, rest[:len(rest)-1], append(states, keyState{e, e})
@@ -74,10 +74,10 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	return ""
 }
 
-// hidesKeys reports whether a gap in the history overlaps the revisions [from, to]. Such a gap can hide that a key was created and
-// deleted. Gaps that affect only keys with a lease or TTL are ignored.
-func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
-	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
+// hasGap reports whether a gap of the series overlaps the revisions [from, to]. Such a gap can hide
+// that a key was created or deleted.
+func hasGap(gaps []kv.HistoryGap, series kv.Series, from, to kv.Revision) bool {
+	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == series && max(from, g.From) <= min(to, g.To) })
 }
 
 // originOf returns the write that first introduced the event's value. Pass the key's earlier states, oldest first.

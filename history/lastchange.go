@@ -181,7 +181,8 @@ func (c *ownChange) checkIntended() error {
 		if coordinates(class) {
 			return inDoubt(c.revisions, "the caller's last change, revision %d, concerns a %s", rev, class)
 		}
-		plain = plain || schemakey.Is(k.Key) || class == "" && (k.Prev != nil && k.Prev.Lease == 0 || k.New != nil && k.New.Lease == 0)
+		isApplied := schemakey.Is(k.Key) || isRecord(k.Key)
+		plain = plain || isApplied || class == "" && (k.Prev != nil && k.Prev.Lease == 0 || k.New != nil && k.New.Lease == 0)
 	}
 	switch {
 	case !plain:

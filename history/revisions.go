@@ -19,7 +19,12 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(changes, func(c keyEvent) bool { return !isRecord(c.Key) }) {
+	for _, c := range changes {
+		if isRecord(c.Key) {
+			p.changedRecords = append(p.changedRecords, c.Key)
+		}
+	}
+	if len(p.changedRecords) < len(changes) {
 		changes = slices.DeleteFunc(changes, func(c keyEvent) bool { return isRecord(c.Key) }) // see updateRecords
 	}
 	slices.SortStableFunc(changes, func(a, b keyEvent) int { return bytes.Compare(a.Key, b.Key) })
@@ -47,7 +52,10 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 			return nil, err
 		}
 	}
-	return &p, p.skipUnchecked(ctx)
+	if err := p.skipUnchecked(ctx); err != nil {
+		return nil, err
+	}
+	return &p, p.planRecords(ctx)
 }
 
 // A large change, such as an import, can consist of several transactions. partDistance is how many revisions [Plan.findOtherParts]
@@ -176,6 +184,7 @@ func (p *Plan) revert(ctx context.Context, k *keyUndo, conflict Reason) error {
 		p.skip(oldest.Key, cmp.Or(ended, skipReasons[oldest.Omitted]))
 		return err
 	case equal(k.current, oldest.Prev):
+	case conflict != "" && isRecord(oldest.Key) && len(p.Request.Key) == 0: // see planRecords
 	case conflict == "" || p.Request.Force:
 		return p.add(ctx, Change{oldest.Key, k.current, oldest.Prev})
 	case isTemporary(k.current) && isTemporary(oldest.Prev) && keyclass.Of(k.current) != "":

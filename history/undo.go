@@ -29,7 +29,8 @@ type UndoRequest struct {
 	// Key and End select the keys to revert; see [kv.Range].
 	//
 	// With [UndoRequest.Revisions], an empty Key selects all keys that those revisions have changed. With [UndoRequest.To], keys below
-	// [kv.ReservedPrefix] are reverted only if Key starts with that prefix.
+	// [kv.ReservedPrefix] are reverted only if Key starts with that prefix. However, a schema
+	// returns with its keys if they were changed together, and so do the records of 'concord apply'.
 	Key, End []byte
 
 	// Force makes the undo also revert keys that have changed again after the revisions that it undoes.
@@ -116,6 +117,7 @@ type Plan struct {
 	// Gaps lists the revision ranges that are missing from the history. A gap normally prevents the undo, because it may hide changes.
 	//
 	// A gap does not prevent the undo if it affects only frequently written keys, such as heartbeats and locks; see [kv.SeriesBusy].
+	// It only makes the deletion of a key that was created afterwards [Unverified].
 	Gaps []kv.HistoryGap
 	// Recorded reports whether the cluster records a history of changes. If it does not, the undo takes the old values from the
 	// revisions that the store still has in memory.
@@ -131,8 +133,12 @@ type Plan struct {
 	// key with a TTL.
 	now       kv.Time
 	clockRead time.Time
-	// oldRecords caches which keys 'concord apply' managed at the undo's target revision. It is nil until first use.
-	oldRecords map[string]*kv.KeyValue
+	// changedRecords contains the records of 'concord apply' that the selected revisions changed.
+	changedRecords [][]byte
+	// recordUndos is nil until its first use.
+	recordUndos []*recordUndo
+	// keptSchemas contains the schemas that have changed since Request.To, but are not restored.
+	keptSchemas []schemaChange
 	// partOf is set if the undo reverts only a part of a larger change, such as some transactions of an import. It is the first
 	// revision of that larger change.
 	partOf kv.Revision
@@ -204,6 +210,19 @@ func (r *UndoRequest) check() error {
 	return kv.Errorf(kv.InvalidArgument, "invalid undo: %s; nothing was done", problem)
 }
 
+// selects reports whether the key is in the range of r.
+func (r *UndoRequest) selects(key string) bool {
+	if len(r.End) == 0 {
+		return len(r.Key) == 0 || key == string(r.Key)
+	}
+	return key >= string(r.Key) && r.reaches(key+"\x00")
+}
+
+// reaches reports whether the range of r extends at least to the exclusive limit end.
+func (r *UndoRequest) reaches(end string) bool {
+	return string(r.End) == "\x00" || end <= string(r.End)
+}
+
 // forRange returns the plan that resets a range of keys to their state at the revision [UndoRequest.To].
 func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 	r := &p.Request
@@ -229,7 +248,29 @@ func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 	if err != nil {
 		return &p, err
 	}
-	return &p, p.skipUnchecked(ctx)
+	p.skipUnverified()
+	if err := p.skipUnchecked(ctx); err != nil {
+		return nil, err
+	}
+	if err := p.addSchemas(ctx); err != nil {
+		return nil, err
+	}
+	return &p, p.planRecords(ctx)
+}
+
+// skipUnverified removes the deletion of each key that can have existed at the target with a lease
+// or TTL. A gap of the series busy hides the end of such a key, so its successor looks new.
+func (p *Plan) skipUnverified() {
+	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool {
+		if c.New != nil || p.Request.Force {
+			return false
+		}
+		hidden := hasGap(p.Gaps, kv.SeriesBusy, p.Request.To+1, c.Old.CreateRevision-1)
+		if hidden {
+			p.skip(c.Key, Unverified)
+		}
+		return hidden
+	})
 }
 
 func (p *Plan) skip(key []byte, why Reason) { p.Skipped = append(p.Skipped, Skipped{key, why}) }
@@ -335,6 +376,9 @@ func (p *Plan) Cautions() []string {
 	if p.partOf != 0 {
 		all[fmt.Sprintf("this is only a part of a change that has several revisions, from revision %d; "+
 			"to revert all of them, restore its keys to revision %d", p.partOf, p.partOf-1)] = true
+	}
+	for _, s := range p.keptSchemas {
+		all[fmt.Sprintf("revision %d has changed the schema of %s, which this undo does not restore", s.revision, quote(s.prefix()))] = true
 	}
 	for _, c := range p.Changes {
 		if text, ok := cautions[keyclass.OfChange(c.Old, c.New)]; ok {

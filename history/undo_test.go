@@ -513,3 +513,25 @@ func BenchmarkUndo10000(b *testing.B) {
 		f.equal(len(f.undo(revisions(rev))), 1)
 	}
 }
+
+// The undo of an older apply ends its adoption, but the later file still contains the key.
+func TestUndoOfAnOlderAdoption(t *testing.T) {
+	t.Parallel()
+	f := start(t)
+	run := func(r apply.Request) kv.Revision {
+		p, err := apply.New(f.ctx, f, r)
+		f.check(err)
+		rev, err := p.Commit(f.ctx, f)
+		f.check(err)
+		return rev
+	}
+	f.write("p/a=1 p/b=1")
+	entries := []configfile.Entry{{Key: "a", Value: []byte("1")}, {Key: "b", Value: []byte("1")}}
+	adoption := run(apply.Request{Prefix: "p/", Name: "test", Entries: entries, Adopt: true})
+	f.apply("a=1 b=1 c=1")
+	f.undo(revisions(adoption))
+	run(apply.Request{Prefix: "p/", Name: "other", Entries: entries[:1], Adopt: true})
+	run(apply.Request{Prefix: "p/", Name: "other", Prune: true})
+	f.apply("a=1")
+	f.expect("p/a=1 p/b=1")
+}

@@ -182,7 +182,7 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 			return err
 		}
 	}
-	nothingToWrite := p.Empty() || o.check // without differences, --check must also work with a token that can only read
+	nothingToWrite := p.OnlyLists() || o.check // without differences, --check must also work with a token that can only read
 	if nothingToWrite {
 		return nil
 	}
@@ -246,10 +246,10 @@ func explainPlan(std cmdutil.Streams, p *apply.Plan) {
 	for _, key := range p.Released {
 		fmt.Fprintf(std.Err, "not deleted: %s, because another configuration contains it\n", output.Printable([]byte(key)))
 	}
-	for _, key := range p.Adopted {
+	for _, key := range p.Shared {
 		fmt.Fprintf(std.Err, "note: %s is unchanged, and moves from another configuration to this one\n", output.Printable([]byte(key)))
 	}
-	for _, key := range p.TakenOver {
+	for _, key := range p.Adopted {
 		fmt.Fprintf(std.Err, "note: this configuration adopts %s\n", output.Printable([]byte(key)))
 	}
 	if p.NoOtherRecords {

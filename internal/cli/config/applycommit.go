@@ -40,24 +40,33 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *appl
 	switch {
 	case errors.Is(err, apply.ErrConflict):
 		return clierr.WithHint(err, "Run the command again to see the new differences.")
-	case isTooLarge(err):
+	case p.OnlyLists() && cannotWrite(err): // all keys have their values
+		fmt.Fprintf(env.Err, "warning: the list of keys is not updated, so --prune of another configuration can delete them: %v\n", err)
+	case apply.IsTooLarge(err):
 		return clierr.WithHint(fmt.Errorf("apply %d changes: %w", len(p.Changes), err),
 			"Nothing was written. Apply parts of the configuration with their own --prefix, or start the members with a higher limit.")
 	case err != nil:
 		return err
 	}
-	if env.Format == "json" {
-		return cmp.Or(printChanges(&env.Printer, p, revision), readers.await(ctx, p, revision))
+	written := revision
+	if p.OnlyLists() { // readers see no change, and --undo-if has nothing to revert
+		written = 0
 	}
-	fmt.Fprintf(env.Err, "OK, revision %d\n", revision)
+	if env.Format == "json" {
+		return cmp.Or(printChanges(&env.Printer, p, revision), readers.await(ctx, p, written))
+	}
+	if revision != 0 {
+		fmt.Fprintf(env.Err, "OK, revision %d\n", revision)
+	}
 	if len(p.Changes) > 0 {
 		env.HintUndo(ctx, s, revision)
 	}
-	return readers.await(ctx, p, revision)
+	return readers.await(ctx, p, written)
 }
 
-func isTooLarge(err error) bool {
-	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
+// cannotWrite reports whether a transaction has failed for lack of a permission or of space.
+func cannotWrite(err error) bool {
+	return kv.CodeOf(err) == kv.PermissionDenied || errors.Is(err, kv.ErrNoSpace) || apply.IsTooLarge(err)
 }
 
 // commitChecked commits the changes of 'concord apply'. If another client has written related keys since the schema check, it repeats
@@ -80,7 +89,7 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 			continue
 		case outdated:
 			reason = "other clients keep changing its keys"
-		case isTooLarge(err):
+		case apply.IsTooLarge(err):
 			reason = "it has too many keys"
 		}
 		// As a last resort, commit the plan without its dependence on the keys that the schema check has read. Concurrent writes to

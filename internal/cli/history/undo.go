@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -33,7 +34,8 @@ the command changes nothing and the exit code is 4. Above 10,000 keys or 64 MiB,
 several transactions and says so; if it is interrupted, it prints the command that resumes it.
 
 Without arguments, the command asks for a revision in any doubt. --at and --rev skip and list
-the keys of locks, queues and services.
+the keys of locks, queues and services. They also restore a schema that was changed together
+with the keys.
 
 Keys whose lease or TTL has ended are skipped and listed. If the history lacks an old value,
 the command changes nothing, unless --partial is set. An undo is an ordinary change: the
@@ -135,6 +137,8 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	}
 	var res history.UndoResult
 	switch err = p.Check(); {
+	case errors.Is(err, history.ErrConflict) && r.To != 0:
+		err = clierr.WithHint(err, "At that time, such a key was absent, or had a lease or TTL. --force deletes it, and --partial keeps it.")
 	case errors.Is(err, history.ErrConflict):
 		printLaterChange(ctx, env, c, p)
 		err = clierr.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")
@@ -177,12 +181,28 @@ func planHint(ctx context.Context, env *cmdutil.Env, c *client.Client, r *histor
 		} else if n > 1 {
 			hint += "\nTo revert all transactions of this change, run: " + env.CommandLine(undoArgs(doubt.Revisions)...)
 		}
+		rev := lastSettingsChange(ctx, c)
+		if rev != 0 && len(doubt.Revisions) > 0 && rev < doubt.Revisions[0] {
+			hint += "\nTo revert your last change of settings, run: " + env.CommandLine("undo", fmt.Sprint(rev))
+		}
 		return clierr.WithHint(err, hint)
 	}
 	if errors.Is(err, kv.ErrHistoryGap) && len(r.Revisions) > 0 {
 		return clierr.WithHint(err, otherSources(ctx, env, c, r))
 	}
 	return err
+}
+
+// lastSettingsChange returns the newest of the caller's recent revisions that concerns an ordinary
+// key, and not only a lock, a queue or a service. It returns 0 if it finds none.
+func lastSettingsChange(ctx context.Context, c *client.Client) kv.Revision {
+	page, _ := c.Records(ctx, kv.HistoryQuery{Own: true, Series: kv.SeriesMain, Limit: 20}) // only for a hint
+	for _, record := range page.Records {
+		if slices.ContainsFunc(record.Changes, func(k kv.KeyChange) bool { return keyclass.OfChange(k.Prev, k.New) == "" }) {
+			return record.Revision
+		}
+	}
+	return 0
 }
 
 // otherSources returns advice for an undo that failed because the member's history lacks the old values. The advice points to another

@@ -5,12 +5,14 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/concord-kv/concord/kv"
 )
 
-// Prefix is where 'concord apply' records which keys each configuration owns. The record of a configuration is stored at Prefix + its
-// name.
+// Prefix is where 'concord apply' records which keys each configuration contains. The record of a
+// configuration is stored at Prefix + its name.
 const Prefix = kv.ReservedPrefix + "apply/"
 
 // Scopes returns the prefixes to search to find out whether 'concord apply' manages a key. For "a/b/c", these are [Prefix], Prefix+"a/"
@@ -42,43 +44,129 @@ func VersionOf(k *kv.KeyValue) Version {
 	return Version{Created: k.CreateRevision, Changed: k.ModRevision}
 }
 
-// Entry describes one key that a configuration owns, as it was after 'concord apply' last wrote it.
+// Entry describes one key of a configuration. It states two facts: whether the configuration
+// contains the key, and which version of the key --prune may delete.
 type Entry struct {
 	Key []byte `json:"key"` // in base64, because keys can contain all bytes
+	// Version is the version that --prune may delete. It is zero if Foreign is set.
 	Version
-	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in bytes. It is nil if the length is
-	// unknown.
+	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in
+	// bytes. It is nil if the length is unknown.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
-	// Released is true if the key was dropped from this configuration, but another configuration still uses it. The entry is kept so
-	// that a later deletion can check whether someone has edited the key.
+	// Released is true if the configuration does not contain the key. The entry only passes Version
+	// on to the configurations that do.
 	Released bool `json:"released,omitempty"`
+	// Foreign is true if another client has created the key, so that no version may be deleted.
+	Foreign bool `json:"-"`
 }
 
-// record is the stored format: JSON.
+// Equal reports whether two entries for the same key state the same facts.
+func (e Entry) Equal(other Entry) bool {
+	samePrefix := e.PrefixBytes == nil || other.PrefixBytes == nil || *e.PrefixBytes == *other.PrefixBytes
+	return samePrefix && e.Version == other.Version && e.Released == other.Released && e.Foreign == other.Foreign
+}
+
+// Restored returns e after an undo has written the version old of its key again, as the version
+// now. A key that another client had created or changed stays protected from --prune.
+func (e Entry) Restored(old, now Version) Entry {
+	if e.Foreign || e.Created != old.Created {
+		return e
+	}
+	e.Created = now.Created
+	if e.Changed == old.Changed {
+		e.Changed = now.Changed
+	}
+	return e
+}
+
+// Entries is the record of one configuration, by key.
+type Entries map[string]Entry
+
+// Contains reports whether the configuration contains the key.
+func (r Entries) Contains(key string) bool {
+	e, listed := r[key]
+	return listed && !e.Released
+}
+
+// Differences returns the sorted keys whose entries differ between r and other.
+func (r Entries) Differences(other Entries) (keys []string) {
+	for key, e := range r { // the result is sorted
+		same, listed := other[key]
+		if !listed || !e.Equal(same) {
+			keys = append(keys, key)
+		}
+	}
+	for key := range other { // the result is sorted
+		if _, listed := r[key]; !listed {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+// Take sets the entry of the key to that in from, or removes it if from has none.
+func (r Entries) Take(key string, from Entries) {
+	if e, listed := from[key]; listed {
+		r[key] = e
+	} else {
+		delete(r, key)
+	}
+}
+
+// KeepContents makes r contain each key that other contains. It adds no version to prune.
+func (r Entries) KeepContents(other Entries) {
+	for key, kept := range other { // the order has no effect
+		if kept.Released {
+			continue
+		}
+		e, listed := r[key]
+		r[key] = Entry{Key: kept.Key, Version: e.Version, PrefixBytes: kept.PrefixBytes, Foreign: !listed || e.Foreign}
+	}
+}
+
+// record is the stored format: JSON. Foreign keys have their own list, because versions up to 0.5.0
+// can prune every key in Keys.
 type record struct {
-	Keys []Entry `json:"keys"`
+	Keys    []Entry `json:"keys"`
+	Foreign []Entry `json:"foreign,omitempty"`
 }
 
-// Decode parses the stored list of the keys that 'concord apply' manages for one configuration.
-func Decode(k *kv.KeyValue) ([]Entry, error) {
+// Decode parses a stored record. If k is nil or invalid, the result is empty, but not nil.
+func Decode(k *kv.KeyValue) (Entries, error) {
+	entries := Entries{}
+	if k == nil {
+		return entries, nil
+	}
 	var stored record
 	if err := json.Unmarshal(k.Value, &stored); err != nil {
-		return nil, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", k.Key, err)
+		return entries, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", k.Key, err)
 	}
-	for i, e := range stored.Keys {
-		// In the stored JSON, a revision of 0 stands for k.ModRevision, the revision at which that JSON was written.
-		stored.Keys[i].Version = Version{Created: cmp.Or(e.Created, k.ModRevision), Changed: cmp.Or(e.Changed, k.ModRevision)}
+	for _, e := range stored.Keys {
+		e.Version = Version{Created: cmp.Or(e.Created, k.ModRevision), Changed: cmp.Or(e.Changed, k.ModRevision)}
+		entries[string(e.Key)] = e
 	}
-	return stored.Keys, nil
+	for _, e := range stored.Foreign {
+		entries[string(e.Key)] = Entry{Key: e.Key, PrefixBytes: e.PrefixBytes, Foreign: true}
+	}
+	return entries, nil
 }
 
-// Op returns the operation that records which keys a configuration of 'concord apply' owns. The operation stores entries as JSON at
-// key, or deletes key if entries is empty.
-func Op(key []byte, entries []Entry) kv.Op {
+// Op returns the operation that stores entries at key, or deletes key if entries is empty.
+func Op(key []byte, entries Entries) kv.Op {
 	if len(entries) == 0 {
 		return kv.Op{Kind: kv.OpDelete, Key: key}
 	}
-	value, err := json.Marshal(record{entries})
+	stored := record{Keys: []Entry{}}
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
+		e := entries[name]
+		if e.Foreign {
+			stored.Foreign = append(stored.Foreign, e)
+		} else {
+			stored.Keys = append(stored.Keys, e)
+		}
+	}
+	value, err := json.Marshal(stored)
 	if err != nil {
 		panic(fmt.Sprintf("applyrecord: encode a record: %v", err)) // bytes and numbers have an encoding
 	}

@@ -24,8 +24,7 @@ type Request struct {
 	// Prefix is added to the key of each entry.
 	Prefix  string
 	Entries []configfile.Entry
-	// Name identifies the configuration. The list of the keys that the configuration has created is
-	// stored under this name.
+	// Name identifies the configuration. The list of its keys is stored under this name.
 	Name string
 	// Prune deletes the keys that are no longer in Entries. It affects only keys that were created by an earlier request with the same
 	// Name and Prefix. A key stays if another client has changed it since, or if another configuration contains it.
@@ -52,11 +51,11 @@ type Plan struct {
 	// Retained contains the keys that [Request.Prune] would delete, but that remain because another
 	// client has changed them.
 	Retained []string
-	// Adopted lists the keys that this plan takes over from another configuration by rewriting them with the same value. The other
-	// configuration can then no longer prune them.
+	// Shared lists the keys of other configurations that this one now contains too, with the same
+	// value. The plan rewrites them, which stops a prune that has not seen the new record.
+	Shared []string
+	// Adopted lists the keys that a later prune can delete only because [Request.Adopt] is set.
 	Adopted []string
-	// TakenOver contains the keys that this configuration did not create, but now owns because [Request.Adopt] is set.
-	TakenOver []string
 	// Released lists the keys that were removed from this configuration, but are still part of another configuration. They stay in the
 	// store even with [Request.Prune].
 	Released []string
@@ -75,13 +74,14 @@ type Plan struct {
 	// before maps each key to its state in the store before the plan runs, or to nil for a new key. It covers the configuration's keys
 	// and the keys to prune.
 	before   map[string]*kv.KeyValue
-	owned    map[string]applyrecord.Entry // the record before the plan
 	record   *record
 	others   otherRecords
 	revision kv.Revision // of the keys that New has read
 	compare  []kv.Compare
 	ops      []kv.Op
-	related  []kv.Compare // the conditions of DependOn
+	// read contains the conditions for the keys and records that the plan reads, but does not write.
+	read    []kv.Compare
+	related []kv.Compare // the conditions of DependOn
 }
 
 // New compares the store with a configuration.
@@ -105,7 +105,7 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.revision, p.now, p.before, p.owned = current.Revision, current.Time, map[string]*kv.KeyValue{}, maps.Clone(record.keys)
+	p.revision, p.now, p.before = current.Revision, current.Time, map[string]*kv.KeyValue{}
 	wanted := make(map[string]bool, len(keys))
 	for i, key := range keys {
 		wanted[key], p.before[key] = true, current.KVs[i]
@@ -118,7 +118,7 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 			return nil, err
 		}
 	}
-	if (len(p.ops) > 0 || record.moved) && !p.NoRecord {
+	if (len(p.ops) > 0 || len(record.changes()) > 0) && !p.NoRecord {
 		p.compare = append(p.compare, unchanged(record.key, record.revision))
 		p.ops = append(p.ops, record.op())
 	}
@@ -151,104 +151,16 @@ func (p *Plan) SetSchema(ctx context.Context, s kv.KV, old, next *kv.Schema) err
 // Writes returns the operations of the plan. The caller must not change them.
 func (p *Plan) Writes() []kv.Op { return p.ops }
 
-// Empty reports whether [Plan.Commit] would write nothing. A plan can write even if p.Changes is empty: it may have to update which
-// configuration owns a key.
+// OnlyLists reports whether the plan does nothing but record which keys the configuration contains.
+func (p *Plan) OnlyLists() bool { return len(p.Changes) == 0 && !p.record.recordsVersion() }
+
+// Empty reports whether [Plan.Commit] would write nothing. A plan without changes can still update
+// the record of its configuration.
 func (p *Plan) Empty() bool { return len(p.ops) == 0 }
 
 // unchanged returns the condition that key has the modification revision rev (0: does not exist).
 func unchanged(key string, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
-}
-
-// write adds a put to the plan, unless the key already has this value and has no lease or TTL. The parameter current is the key in the
-// store, or nil if the key does not exist.
-func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
-	change := Change{Key: key, New: append([]byte{}, value...)}
-	listed := p.record.keys[key]
-	// The key was dropped from this configuration earlier, and is now back. Treat it as a key that this configuration has never owned.
-	if listed.Released {
-		delete(p.record.keys, key)
-	}
-	owned, adopted := current == nil || p.record.claim(key, current), false
-	wroteLast := listed.Version == applyrecord.VersionOf(current)
-	untouched := current == nil || owned && wroteLast
-	corrected := false // true if someone has changed the key by hand after this configuration created it
-	if !untouched && !p.NoRecord {
-		others, err := p.others.entries(ctx, key)
-		if err != nil {
-			return err
-		}
-		adopted = !owned && (describes(others, current) || wroteLast)
-		corrected = owned && !describes(others, current)
-	}
-	takenOver := p.adopt && current != nil && !adopted && p.record.keys[key].Version != applyrecord.VersionOf(current)
-	if takenOver {
-		owned, p.TakenOver = true, append(p.TakenOver, key)
-	}
-	if current != nil {
-		change.Old, change.Temporary = append([]byte{}, current.Value...), current.Lease != 0 || current.Expires != 0
-	}
-	if current == nil || change.Temporary || !bytes.Equal(current.Value, value) {
-		p.Changes = append(p.Changes, change)
-	} else {
-		p.Unchanged++
-		// The key already has the right value, so only record that this configuration owns it. Writing the key again would restart the
-		// applications that watch it.
-		if takenOver || corrected {
-			p.record.adopt(current)
-			p.compare = append(p.compare, unchanged(key, current.ModRevision))
-		}
-		if !adopted {
-			return nil
-		}
-		p.Adopted = append(p.Adopted, key)
-	}
-	p.record.written(key, current, owned || adopted)
-	p.compare = append(p.compare, unchanged(key, applyrecord.VersionOf(current).Changed))
-	p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: value})
-	return nil
-}
-
-// prune plans the deletion of obsolete keys. A key is obsolete if an earlier version of this configuration created it, but the current
-// version does not contain it.
-func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error {
-	keys := slices.DeleteFunc(p.record.sorted(), func(key string) bool { return wanted[key] || !p.record.hasPrefix(key) })
-	current, err := kv.GetKeys(ctx, s, 0, keys...)
-	if err != nil {
-		return err
-	}
-	for i, key := range keys {
-		found, own := current.KVs[i], p.record.keys[key]
-		wroteLast := own.Version == applyrecord.VersionOf(found)
-		// Stop tracking the key if it was deleted, or if it was handed over to another configuration (Released) and has been
-		// overwritten since.
-		if found == nil || own.Released && !wroteLast {
-			delete(p.record.keys, key)
-			continue
-		}
-		others, err := p.others.entries(ctx, key)
-		switch {
-		case err != nil:
-			return err
-		case own.Released: // the configuration that contains the key deletes it
-		case slices.ContainsFunc(others, func(e applyrecord.Entry) bool { return !e.Released && e.Created == found.CreateRevision }):
-			own.Released = true
-			p.record.keys[key] = own
-			if !wroteLast {
-				delete(p.record.keys, key)
-			}
-			p.Released, p.record.moved = append(p.Released, key), true
-		case !wroteLast && !describes(others, found):
-			p.Retained = append(p.Retained, key)
-		default:
-			delete(p.record.keys, key)
-			p.NoOtherRecords, p.before[key] = p.others.denied, found
-			p.Changes = append(p.Changes, Change{Key: key, Old: append([]byte{}, found.Value...)})
-			p.compare = append(p.compare, unchanged(key, found.ModRevision))
-			p.ops = append(p.ops, kv.Op{Kind: kv.OpDelete, Key: []byte(key)})
-		}
-	}
-	return nil
 }
 
 // DeleteAsRanges rewrites each of the plan's deletes under prefix as a range delete of the same key. Range deletes bypass the schema
@@ -319,7 +231,7 @@ func (p *Plan) Conflict(later *Plan) error {
 // configuration's keys.
 func (p *Plan) onlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
-	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
+	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.NoRecord && !p.record.recordsVersion()
 }
 
 // CheckSpace returns an error if the store is too full for the puts of [Plan.Commit]. As a test, it sends one put in a transaction
@@ -348,15 +260,21 @@ var ErrConflict = &kv.Error{
 	Code: kv.FailedPrecondition, Message: "another client has changed the key at the same time; nothing was written",
 }
 
-// ErrOutdated means that another client has changed a key on which the plan depends; see [Plan.DependOn]. Nothing was written, and a
-// new plan can succeed.
+// ErrOutdated means that another client has changed a key on which the plan depends, but which
+// it does not write. Nothing was written, and a new plan can succeed.
 var ErrOutdated = fmt.Errorf("a related key: %w", ErrConflict)
 
 // Commit makes all changes at one revision, which it returns. If another client has changed one of the keys
 // since [New], it changes nothing and returns an error that wraps [ErrConflict].
 func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
-	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
+	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related, p.read), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
+	if IsTooLarge(err) && len(p.read) > 0 {
+		// The limits restrict the changes, not the size of a configuration. Its record still makes
+		// two of its runs conflict.
+		txn.Compare = slices.Concat(p.compare, p.related)
+		res, err = s.Txn(ctx, txn)
+	}
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
 		// A full cluster accepts only deletes. Retry without the final put, which updates the list of owned keys. Deleted keys that
 		// stay in that list are harmless.
@@ -379,7 +297,7 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 			return 0, fmt.Errorf("%s: %w", keys[i], ErrConflict)
 		}
 	}
-	if len(p.related) > 0 {
+	if len(txn.Compare) > len(p.compare) {
 		return 0, ErrOutdated
 	}
 	return 0, ErrConflict

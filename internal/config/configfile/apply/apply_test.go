@@ -231,3 +231,35 @@ func TestRolloutDependsOnUnchangedKeys(t *testing.T) {
 		t.Error("the plan has not noticed the undo of the previous change")
 	}
 }
+
+// Two runs of one configuration overlap. The keys existed before the first apply, as after an import.
+func TestConcurrentAppliesDoNotMix(t *testing.T) {
+	ctx, store := t.Context(), kvtest.NewModel(kv.Limits{})
+	put(t, store, "app/host", "db1")
+	put(t, store, "app/port", "5432")
+	apply(t, store, "host=db1 port=5432", false)
+	first, _ := New(ctx, store, request("host=db2 port=5432"))
+	second, _ := New(ctx, store, request("host=db1 port=6432"))
+	_, err1 := first.Commit(ctx, store)
+	_, err2 := second.Commit(ctx, store)
+	got, _ := kv.GetKeys(ctx, store, 0, "app/host", "app/port")
+	if err1 == nil && err2 == nil {
+		t.Fatalf("both runs succeed, and the result is in neither file: %s:%s", got.KVs[0].Value, got.KVs[1].Value)
+	}
+}
+
+func TestUnchangedKeysAreCompared(t *testing.T) {
+	for ops, want := range map[int]error{100: ErrOutdated, 3: nil} {
+		store := kvtest.NewModel(kv.Limits{Ops: ops})
+		put(t, store, "app/a", "1")
+		put(t, store, "app/b", "1")
+		p, err := New(t.Context(), store, request("a=1 b=1 c=1"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		put(t, store, "app/a", "2")
+		if _, err := p.Commit(t.Context(), store); !errors.Is(err, want) {
+			t.Errorf("with a limit of %d operations: got %v, want %v", ops, err, want)
+		}
+	}
+}

@@ -1,10 +1,16 @@
 package apply
 
 import (
+	"errors"
 	"strings"
 
 	"github.com/concord-kv/concord/kv"
 )
+
+// IsTooLarge reports whether a transaction has failed because it exceeds a limit for requests.
+func IsTooLarge(err error) bool {
+	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
+}
 
 // CheckLimits returns an error if the plan's transaction exceeds the request limits l. The comparisons that [Plan.DependOn] adds are
 // not counted, because the caller can drop them.

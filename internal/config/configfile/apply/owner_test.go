@@ -175,3 +175,19 @@ func TestCorrectionInTheFileIsPruned(t *testing.T) {
 		t.Errorf("got the keys %q after %+v, want p/a", keysOf(t, store), p)
 	}
 }
+
+// The second configuration cannot read the other record, so it lists the key without writing it.
+func TestListingStopsAPlannedPrune(t *testing.T) {
+	store := kvtest.NewModel(kv.Limits{})
+	apply(t, store, "a=1 k=1", false)
+	r := request("a=1")
+	r.Prune = true
+	p, err := New(t.Context(), store, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pruning(t, ownRecordStore{store}, "two app/ k=1")
+	if _, err := p.Commit(t.Context(), store); err == nil || keysOf(t, store) != "app/a app/k" {
+		t.Errorf("got %v and the keys %q, want a conflict", err, keysOf(t, store))
+	}
+}

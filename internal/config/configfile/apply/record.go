@@ -12,31 +12,27 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// record lists the keys that one configuration of 'concord apply' owns. A configuration owns the keys that it has created, or has taken
-// over from another configuration.
+// record lists the keys that one configuration contains.
 type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
-	keys     map[string]applyrecord.Entry
-	// prefix is the key prefix of the current [Request]. The record can also list keys under prefixes that earlier requests have used.
+	// stored contains the entries at that revision, and keys the planned ones.
+	stored, keys applyrecord.Entries
+	// prefix is that of the current [Request]. Earlier requests can have used other prefixes.
 	prefix string
-	// moved is true if this record must be saved even though no key is written, for example because a key has moved to another owner.
-	moved bool
 }
 
-// loadRecord reads the list of keys that the named configuration has created. The result is never
-// nil: it is an empty list after an error, or if no list is stored.
+// loadRecord reads the record of the named configuration. The result is never nil: it is an empty
+// record after an error, or if none is stored.
 func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, error) {
-	r := &record{key: applyrecord.Prefix + name, keys: map[string]applyrecord.Entry{}, prefix: prefix}
+	r := &record{key: applyrecord.Prefix + name, keys: applyrecord.Entries{}, prefix: prefix}
 	res, err := s.Range(ctx, kv.Range{Key: []byte(r.key)})
 	if err != nil || len(res.KVs) == 0 {
 		return r, err
 	}
 	r.revision = res.KVs[0].ModRevision
-	keys, err := applyrecord.Decode(&res.KVs[0])
-	for _, k := range keys {
-		r.keys[string(k.Key)] = k
-	}
+	r.stored, err = applyrecord.Decode(&res.KVs[0])
+	r.keys = maps.Clone(r.stored)
 	return r, err
 }
 
@@ -48,47 +44,29 @@ func (r *record) hasPrefix(key string) bool {
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
 }
 
-// claim reports whether the key is still the one that r lists, and has not been deleted and created again. If so, it records that the
-// key belongs to r.prefix.
-func (r *record) claim(key string, current *kv.KeyValue) bool {
-	e := r.keys[key]
-	// A different create revision means that someone has deleted the key and created it again, so it is no longer ours.
-	if e.Created != current.CreateRevision {
-		return false
-	}
-	r.moved = r.moved || !r.hasPrefix(key)
-	r.keys[key] = applyrecord.Entry{Key: e.Key, Version: e.Version, PrefixBytes: new(len(r.prefix))}
-	return true
+// set records e as the entry of a key with the current prefix.
+func (r *record) set(key string, e applyrecord.Entry) {
+	e.Key, e.PrefixBytes = []byte(key), new(len(r.prefix))
+	r.keys[key] = e
 }
 
-// written updates r for a key that is about to be written: r lists the key afterwards only if owned is true. The argument "before" is
-// the key's current state, or nil for a new key.
-func (r *record) written(key string, before *kv.KeyValue, owned bool) {
-	if owned {
-		created := applyrecord.Version{Created: applyrecord.VersionOf(before).Created}
-		r.keys[key] = applyrecord.Entry{Key: []byte(key), Version: created, PrefixBytes: new(len(r.prefix))}
-	} else {
-		delete(r.keys, key)
-	}
+// changes returns the keys whose entries the plan changes.
+func (r *record) changes() []string { return r.keys.Differences(r.stored) }
+
+// recordsVersion reports whether the plan adds or changes an entry that lets --prune delete a key.
+func (r *record) recordsVersion() bool {
+	return slices.ContainsFunc(r.changes(), func(key string) bool {
+		e, listed := r.keys[key]
+		return listed && !e.Foreign
+	})
 }
 
-// adopt adds k to r, the list of keys that 'concord apply' manages. It is for a key that already has the right value and so will not be
-// written.
-func (r *record) adopt(k *kv.KeyValue) {
-	r.keys[string(k.Key)] = applyrecord.Entry{Key: k.Key, Version: applyrecord.VersionOf(k), PrefixBytes: new(len(r.prefix))}
-	r.moved = true
-}
+func (r *record) op() kv.Op { return applyrecord.Op([]byte(r.key), r.keys) }
 
-func (r *record) sorted() []string { return slices.Sorted(maps.Keys(r.keys)) }
-
-// op returns the operation that saves r, the list of keys that a configuration has created. For an empty list, the operation is a
-// delete.
-func (r *record) op() kv.Op {
-	var entries []applyrecord.Entry
-	for _, key := range r.sorted() {
-		entries = append(entries, r.keys[key])
-	}
-	return applyrecord.Op([]byte(r.key), entries)
+// nextVersion returns the version of k after a put in the transaction that also writes the record.
+// k is nil for a new key.
+func nextVersion(k *kv.KeyValue) applyrecord.Version {
+	return applyrecord.Version{Created: applyrecord.VersionOf(k).Created}
 }
 
 // describes reports whether k still has a version that 'concord apply' recorded in one of the given entries. If so, nobody has changed
@@ -99,10 +77,12 @@ func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 
 // otherRecords lists the keys that 'concord apply' manages for other configurations. The lists are read from the store on first use.
 type otherRecords struct {
-	store  kv.KV
-	except string // the key of the configuration's own record
-	keys   map[string][]applyrecord.Entry
-	denied bool // the caller has no permission for all records
+	store    kv.KV
+	except   string // the key of the configuration's own record
+	keys     map[string][]applyrecord.Entry
+	scope    string      // the prefix of the records that were read, or ""
+	revision kv.Revision // at which they were read
+	denied   bool        // the caller has no permission for all records
 }
 
 // entries returns what other configurations have recorded about the key, one entry per configuration that tracks it.
@@ -125,13 +105,14 @@ func (o *otherRecords) read(ctx context.Context, scope string) error {
 		if err != nil {
 			return fmt.Errorf("read the lists of keys that other configurations have created: %w", err)
 		}
+		o.scope, o.revision = scope, page.Revision
 		for i := range page.KVs {
 			if string(page.KVs[i].Key) == o.except {
 				continue
 			}
 			keys, _ := applyrecord.Decode(&page.KVs[i]) // a configuration with an invalid record cannot prune
-			for _, k := range keys {
-				o.keys[string(k.Key)] = append(o.keys[string(k.Key)], k)
+			for key, e := range keys {                  // the order has no effect
+				o.keys[key] = append(o.keys[key], e)
 			}
 		}
 	}

@@ -81,7 +81,7 @@ func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Rev
 	if err != nil {
 		return 0, err
 	}
-	var back Plan
+	back := Plan{record: record, NoRecord: p.NoRecord}
 	for _, c := range p.Changes {
 		op, old := kv.Op{Kind: kv.OpPut, Key: []byte(c.Key), Value: c.Old}, p.before[c.Key]
 		switch {
@@ -96,15 +96,42 @@ func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Rev
 			op.Kind, op.End = kv.OpDelete, []byte(c.Key+"\x00") // see DeleteAsRanges
 		}
 		back.compare, back.ops = append(back.compare, unchanged(c.Key, applyrecord.VersionOf(current[c.Key]).Changed)), append(back.ops, op)
-		// Record the key as owned by this configuration only if it was owned before the plan that is being reverted.
-		record.written(c.Key, current[c.Key], old != nil && p.owned[c.Key].Version == applyrecord.VersionOf(old))
 	}
-	back.record = record
 	if !p.NoRecord {
+		p.revertRecord(record, current, written)
 		back.compare, back.ops = append(back.compare, unchanged(record.key, record.revision)), append(back.ops, record.op())
 	}
-	record.moved = true // on a full cluster, Commit must not retry without the last write
 	author := *cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
 	author.Reverts = written
 	return back.Commit(kv.WithAuthor(ctx, author), s)
+}
+
+// revertRecord takes the effects of the plan out of r, the current record of its configuration.
+// current contains the keys that [Plan.Revert] writes.
+func (p *Plan) revertRecord(r *record, current map[string]*kv.KeyValue, written kv.Revision) {
+	for _, key := range p.record.changes() {
+		r.keys.Take(key, p.record.stored)
+	}
+	for key, k := range current { // the order has no effect
+		p.restoreVersion(r, key, nextVersion(k))
+	}
+	for _, key := range p.Shared {
+		p.restoreVersion(r, key, applyrecord.Version{Created: p.before[key].CreateRevision, Changed: written})
+	}
+	if r.revision != written { // a later run has stated what the configuration contains
+		r.keys.KeepContents(r.stored)
+	}
+}
+
+// restoreVersion makes the version now of a key as prunable as the key was before the plan.
+func (p *Plan) restoreVersion(r *record, key string, now applyrecord.Version) {
+	old := p.before[key]
+	e, listed := r.keys[key]
+	switch {
+	case old == nil:
+	case describes(p.others.keys[key], old): // the caller may be unable to update the other record
+		r.set(key, applyrecord.Entry{Version: now, Released: !r.keys.Contains(key)})
+	case listed:
+		r.keys[key] = e.Restored(applyrecord.VersionOf(old), now)
+	}
 }
