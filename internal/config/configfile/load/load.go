@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
-	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -100,9 +99,14 @@ func Run(outer context.Context, s kv.KV, in io.Reader, r Request) (Summary, erro
 	group, ctx := errgroup.WithContext(outer)
 	var inputs [lanes]chan item
 	var workers [lanes]*lane
+	progress := kv.ReservedPrefix + "load/" + r.ID + "/"
+	mode := ""
+	if r.IgnoreLeases { // an import with leases has skipped some lines, and written others differently
+		mode = "permanent/"
+	}
 	for i := range inputs {
 		inputs[i] = make(chan item, batchOps)
-		workers[i] = &lane{loader: &l, record: fmt.Sprintf("%sload/%s/%02d", kv.ReservedPrefix, r.ID, i)}
+		workers[i] = &lane{loader: &l, record: fmt.Sprintf("%s%s%02d", progress, mode, i)}
 		group.Go(func() error { return workers[i].run(ctx, inputs[i]) })
 	}
 	group.Go(func() error { return l.read(ctx, in, &inputs) })
@@ -110,7 +114,7 @@ func Run(outer context.Context, s kv.KV, in io.Reader, r Request) (Summary, erro
 		return l.summary, err
 	}
 	if r.ID != "" {
-		first := []byte(strings.TrimSuffix(workers[0].record, "00"))
+		first := []byte(progress)
 		if _, err := l.writer.Txn(outer, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: first, End: kv.Prefix(first)}}}); err != nil {
 			return l.summary, fmt.Errorf("delete the keys that store the progress of the import: %w", err)
 		}

@@ -247,3 +247,30 @@ func (s *lockedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 func (s *lockedStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	return s.store.Range(ctx, r)
 }
+
+// failingCleanup rejects the deletion of the progress, so that an import counts as interrupted.
+type failingCleanup struct{ kv.KV }
+
+func (s failingCleanup) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if t.Success[0].Kind == kv.OpDelete {
+		return kv.TxnResult{}, errStopped
+	}
+	return s.KV.Txn(ctx, t)
+}
+
+func TestSkippedLineIsWrittenWithoutItsLease(t *testing.T) {
+	store := kvtest.NewModel(kv.Limits{})
+	if _, err := kv.Put(t.Context(), store, "k0", "old"); err != nil {
+		t.Fatal(err)
+	}
+	input := strings.Replace(content(700), "}", `,"lease":"1b59"}`, 1)
+	r := Request{ID: "id", Skip: func(_ context.Context, op *kv.Op) bool { return op.Lease != 0 }}
+	if _, err := Run(t.Context(), failingCleanup{store}, strings.NewReader(input), r); !errors.Is(err, errStopped) {
+		t.Fatalf("got %v, want %v", err, errStopped)
+	}
+	r.IgnoreLeases = true
+	if _, err := Run(t.Context(), store, strings.NewReader(input), r); err != nil {
+		t.Fatal(err)
+	}
+	checkContent(t, store, 700)
+}
