@@ -123,6 +123,9 @@ type State struct {
 	client *client.Client
 }
 
+// Schemas returns the access to the current schemas.
+func (s *State) Schemas() kv.SchemaAdmin { return s.client }
+
 // Children is like [client.Client.Children].
 func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
 	// Read a past revision through s instead of s.client, because s falls back to the on-disk history if the revision is compacted.

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
+	"github.com/concord-kv/concord/internal/config/keyschema"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
@@ -31,7 +32,8 @@ load': it can contain any number of keys, with their complete names.
 
 Keys have no types, so all values are written as text. With --typed, YAML, JSON and TOML
 contain true, false, numbers and JSON lists with their types, also if the original file had
-them in quotes. In the format properties, the levels of a name are separated by /, not by dots.`
+them in quotes, unless the current schema of the keys requires text.
+In the format properties, the levels of a name are separated by /, not by dots.`
 
 // NewDumpCommand returns the command 'concord dump'.
 func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
@@ -74,7 +76,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 			if len(args) == 0 && env.Format == "jsonl" {
 				err = dumpLines(ctx, std, r)
 			} else {
-				err = dumpEntries(ctx, &env.Printer, r, strings.Join(args, ""), typed)
+				err = dumpEntries(ctx, &env.Printer, s, r, strings.Join(args, ""), typed)
 			}
 			if errors.Is(err, kv.ErrCompacted) && r.Revision != revision {
 				return clierr.WithHint(err, "The dump is incomplete. Run the command again, and write to a file instead of a slow pipe.")
@@ -115,7 +117,7 @@ func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader
 }
 
 // dumpEntries reads configuration keys from r. It writes them to the directory dir, or to standard output if dir is empty.
-func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.PrefixReader, dir string, typed bool) error {
+func dumpEntries(ctx context.Context, printer *cmdutil.Printer, s *cmdutil.State, r *cmdutil.PrefixReader, dir string, typed bool) error {
 	var entries []configfile.Entry
 	var omitted []string
 	temporary := 0
@@ -154,6 +156,11 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 	if temporary > 0 {
 		fmt.Fprintf(printer.Err, "warning: the files do not contain the lease or TTL of %s\n", output.Count(temporary, "key"))
 	}
+	if typed {
+		if err := markSchemaTypes(ctx, s.Schemas(), string(r.Prefix), entries); err != nil && !cannotAsk(err) {
+			fmt.Fprintf(printer.Err, "warning: the types can differ from the schema, which cannot be read: %v\n", err)
+		}
+	}
 	if dir == "" {
 		return printFile(printer, entries, typed)
 	}
@@ -167,6 +174,37 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		return lossError(err)
 	}
 	fmt.Fprintf(printer.Err, "OK, %s in %s, revision %d\n", output.Count(len(entries), "file"), dir, r.Revision)
+	return nil
+}
+
+// markSchemaTypes marks the entries below prefix that their schema reads as text or as null.
+func markSchemaTypes(ctx context.Context, schemas kv.SchemaAdmin, prefix string, entries []configfile.Entry) error {
+	all, err := schemas.Schemas(ctx)
+	if err != nil {
+		return err
+	}
+	for _, listed := range all {
+		keys, byName := map[string]keyschema.Key{}, map[string]*configfile.Entry{}
+		for i, e := range entries {
+			if name, covered := strings.CutPrefix(prefix+e.Key, listed.Prefix); covered {
+				keys[name], byName[name] = keyschema.Key{Name: name, Value: e.Value}, &entries[i]
+			}
+		}
+		if len(keys) == 0 {
+			continue
+		}
+		stored, err := schemas.Schema(ctx, listed.Prefix)
+		if err != nil {
+			return err
+		}
+		s, err := compileSchema(stored)
+		if err != nil {
+			return err
+		}
+		for name, t := range s.rules.Types(keyschema.Document{Keys: keys}) { // the order has no effect
+			byName[name].Text, byName[name].Null = t == keyschema.Text, t == keyschema.Null
+		}
+	}
 	return nil
 }
 

@@ -199,7 +199,8 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 		// With several inputs, --format applies only to the files whose extension does not indicate a format.
 		named, err := configfile.FormatOf(path)
 		if err != nil && format == "" {
-			return nil, clierr.Usage(err, "Rename the file, or specify its format with --format.")
+			return nil, clierr.Usage(err, "If the file has one of these formats, rename it or specify --format.\n"+
+				"To store another format, such as INI, unchanged in one key, put the file in a directory, and apply the directory.")
 		}
 		if err == nil && (format == "" || len(in.files) > 1) {
 			format = named

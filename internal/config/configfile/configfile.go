@@ -199,7 +199,7 @@ type collector struct {
 	// firstEmpty describes the first empty map in the file. Only this map is named in a warning, because some files, such as Helm
 	// values, have hundreds of empty maps.
 	firstEmpty string
-	splitsMap  bool // true after the warning about a map whose name contains a slash
+	splitsName bool // true after the warning about a name that contains a slash
 }
 
 func (c *collector) warnOfEmptyMaps() {

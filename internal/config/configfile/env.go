@@ -19,15 +19,19 @@ var VariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 // envComment matches a comment after an unquoted value. As in shells, it starts only after a space.
 var envComment = regexp.MustCompile(`[ \t](#.*)$`)
 
+// envReference matches an assignment in which other readers of .env files would expand ${NAME}.
+var envReference = regexp.MustCompile(`^[^=]*=[ \t]*([^' \t\\](\\.|[^\\])*)?\$\{\w`)
+
 // envEscapes lists the characters that form an escape sequence after a backslash inside double quotes. The character at the same index
 // in envEscaped is the result: for example, n gives a newline.
 const envEscapes, envEscaped = "nrt\"\\$`", "\n\r\t\"\\$`"
 
 // envParser reads lines of the form NAME=VALUE. It does not expand variables such as $HOME.
 type envParser struct {
-	rest string // the text that is not yet read
-	line int    // the number of the first line in rest
-	out  collector
+	rest         string // the text that is not yet read
+	line         int    // the number of the first line in rest
+	out          collector
+	hasReference bool // true after the warning about a reference to a variable
 }
 
 func parseEnv(text string) (File, error) {
@@ -78,6 +82,10 @@ func (p *envParser) variable(line string) error {
 	}
 	if err != nil {
 		return err
+	}
+	if !p.hasReference && envReference.MatchString(line) && strings.Contains(value, "${") {
+		p.hasReference = true
+		p.out.warn(p.line, "${...} in %q is stored as text, because variables are not expanded; single quotes omit this warning", name)
 	}
 	return p.out.add(Entry{Key: name, Value: []byte(value), Source: source})
 }

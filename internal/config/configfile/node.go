@@ -87,6 +87,7 @@ func (n *node) flattenMap(parent *Path, prefix, outlinePrefix []byte, out *colle
 // flatten adds one entry to out for each leaf of n. A list counts as a single leaf, and its value
 // is the list encoded as JSON.
 func (n *node) flatten(at *Path, path, outline []byte, out *collector) error {
+	n.warnOfSlash(at, out)
 	value := n.text
 	switch {
 	case n.kind == mapNode && len(n.children) == 0:
@@ -96,11 +97,6 @@ func (n *node) flatten(at *Path, path, outline []byte, out *collector) error {
 		}
 		return nil
 	case n.kind == mapNode:
-		if at != nil && at.parent != nil && strings.Contains(at.name, "/") && !out.splitsMap {
-			out.splitsMap = true
-			out.warn(n.line, "the name of the map %q has a slash, so a program that nests the keys finds several levels; a list keeps such names",
-				shorten(at.name))
-		}
 		return n.flattenMap(at, append(path, '/'), append(outline, '/'), out)
 	case n.kind == listNode:
 		var b strings.Builder
@@ -113,6 +109,21 @@ func (n *node) flatten(at *Path, path, outline []byte, out *collector) error {
 	e.Path, e.Text = at, n.kind == scalarNode && !n.typed && !n.null
 	n.warnOfChanges(e.Key, out)
 	return out.add(e.withOutline(string(outline)))
+}
+
+// warnOfSlash warns of the first nested name with a slash. At the top level, such a name is the
+// usual way to write a key.
+func (n *node) warnOfSlash(at *Path, out *collector) {
+	if at == nil || at.parent == nil || !strings.Contains(at.name, "/") || out.splitsName {
+		return
+	}
+	out.splitsName = true
+	kind := "value"
+	if n.kind == mapNode {
+		kind = "map"
+	}
+	out.warn(n.line, "the name of the %s %q has a slash, so a program that nests the keys finds several levels; a list keeps such names",
+		kind, shorten(at.name))
 }
 
 // warnOfChanges warns about values in n that will be stored differently than the file's author probably intended. For example, YAML

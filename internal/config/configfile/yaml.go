@@ -244,8 +244,6 @@ func swallowed(value *yaml.Node, keyComment string) byte {
 		return 0
 	case value.Style&yaml.FoldedStyle != 0:
 		return '>'
-	case value.Style&yaml.LiteralStyle != 0:
-		return '|'
 	case !isOmitted(value):
 		return 0
 	case value.Anchor != "":

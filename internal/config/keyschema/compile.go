@@ -155,7 +155,7 @@ func (c *compiler) node(v *value, base *url.URL, keyword string) *node {
 			break
 		}
 		if !strings.Contains(knownKeywords, " "+member.name+" ") && !strings.HasPrefix(member.name, "x-") && c.format(member) == nil {
-			c.schema.ignored = append(c.schema.ignored, shorten(member.name))
+			c.schema.ignored = append(c.schema.ignored, c.ignoredName(member))
 		}
 		c.referenceKeyword(n, member, base)
 		if !refOnly {

@@ -74,6 +74,30 @@ func (s *Schema) CheckAll(d Document) []Violation {
 	return slices.Compact(out)
 }
 
+// Types returns Text or Null for each key of d that the schema reads with this type. An empty value
+// is null only if it cannot be text.
+func (s *Schema) Types(d Document) map[string]Type {
+	types := map[string]Type{}
+	all := s.newChecker(maxAllSteps + stepsPerKey*len(d.Keys))
+	selectors := all.selectorsOf(d)
+	for _, name := range slices.Sorted(maps.Keys(d.Keys)) {
+		one := s.newChecker(maxKeySteps)
+		one.selectors = selectors
+		path, v, _ := one.resolve(d.Keys[name]) // an invalid key has no type
+		switch {
+		case v == nil:
+		case v.jsonType() == "string":
+			types[name] = Text
+		case len(d.Keys[name].Value) == 0 && one.probe(path, scalar("")) != nil:
+			types[name] = Null
+		}
+		if !all.spend(maxKeySteps - one.steps) {
+			break
+		}
+	}
+	return types
+}
+
 // assemble combines the document's keys into one JSON tree. It also returns the schema violations of the individual keys.
 func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	root = &value{kind: allKeys}

@@ -45,6 +45,14 @@ func (c *compiler) format(keyword *value) func(string) bool {
 	return nil
 }
 
+// ignoredName describes a keyword without effect. A strict schema ignores only some formats.
+func (c *compiler) ignoredName(keyword *value) string {
+	if name, _ := keyword.data.(string); c.schema.strict && keyword.name == "format" {
+		return shorten("format=" + name)
+	}
+	return shorten(keyword.name)
+}
+
 func isDate(text string) bool {
 	_, err := time.Parse(time.DateOnly, text)
 	return err == nil
