@@ -135,7 +135,7 @@ func reportViolations(notes io.Writer, all []kv.Violation) error {
 // violations that would block the writes. Any other reason for a refusal is returned as an error.
 func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []kv.Op) ([]kv.Violation, error) {
 	violations, err := c.CheckWrites(ctx, writes)
-	cannotCheck := isTooLarge(err) || cannotAsk(err) // CheckWrites has a lower size limit than a transaction
+	cannotCheck := apply.IsTooLarge(err) || cannotAsk(err) // CheckWrites has a lower size limit than a transaction
 	switch {
 	case cannotCheck:
 		fmt.Fprintf(notes, "note: no member has checked the change: %v\n", err)
