@@ -39,3 +39,10 @@ func TestModulesUseTheLibrariesOfTheProgram(t *testing.T) {
 		}
 	}
 }
+
+// The line "go" applies to each program that imports Concord, and the line "toolchain" does not.
+func TestModuleRequiresNoPatchRelease(t *testing.T) {
+	if !regexp.MustCompile(`(?m)^go 1\.\d+\.0$`).MatchString(readFiles(t, "go.mod")) {
+		t.Error("go.mod requires a patch release of Go; name it in the line toolchain")
+	}
+}

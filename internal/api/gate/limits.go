@@ -1,9 +1,6 @@
 package gate
 
-import (
-	"context"
-	"errors"
-)
+import "context"
 
 // CallerLimits limits the logins, watches and results of each client. All
 // methods are safe for concurrent use.
@@ -58,6 +55,3 @@ func (NoLimits) Add(int64) (func(), error) { return func() {}, nil }
 func (NoLimits) ReserveEvents(context.Context, int64) (func(), error) { return func() {}, nil }
 
 func (NoLimits) AfterDelivery(f func()) { f() }
-
-// ErrTooManyElements rejects a JSON request that would need too much memory when it is decoded.
-var ErrTooManyElements = errors.New("the JSON request contains too many elements; split it into several requests")
