@@ -41,7 +41,7 @@ var ownershipCases = map[string][]ownershipCase{
 	},
 	"apply": {
 		{"", "apply -f x.yaml --prefix a/ --prune", "a/x"}, {"", "apply -f n.yaml --prefix a/ --prune --adopt", ""},
-		{"concord apply -f x.yaml --prefix a/", "apply -f n.yaml --prefix a/ --prune", ""},
+		{"concord apply -f x.yaml --prefix a/", "apply -f n.yaml --prefix a/ --prune", "_concord/apply/a/"},
 		{"concord apply -f x.yaml --prefix a/ --adopt", "apply -f n.yaml --prefix a/ --prune", "_concord/apply/a/ a/x"},
 		{"concord apply -f x.yaml --prefix a/ --adopt", "apply -f x.yaml -f n.yaml --prefix a/ --prune", "_concord/apply/a/"},
 		{"concord apply -f x.yaml --prefix a/ --adopt; concord put a/x 2", "apply -f n.yaml --prefix a/ --prune", "_concord/apply/a/"},
