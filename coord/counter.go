@@ -55,8 +55,8 @@ func (c *Counter) parse(k *kv.KeyValue) (int64, error) {
 // Add adds delta and returns the new number. If the error matches [kv.ErrUnavailable], the counter
 // may or may not have been changed.
 //
-// The key keeps its lease and its remaining TTL. If the key does not exist, for example because it
-// has expired, Add creates it with neither.
+// The key keeps its lease and its remaining TTL; a slow call can shift the expiry by its own
+// duration. If the key does not exist, for example after its expiry, Add creates it with neither.
 func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -28,9 +28,9 @@ export class Presence {
   }
 
   /** Returns the state of the instance, or rejects with `UnavailableError`. */
-  async check(signal?: AbortSignal): Promise<'present' | 'missing' | 'deregistered' | 'unreadable'> {
+  async check(signal?: AbortSignal): Promise<'present' | 'missing' | 'deregistered'> {
     const found = await this.#read(this.#key, signal).catch(ignoreRefusal); // a caller may have only the permission to write
-    if (!found) return 'unreadable';
+    if (!found) return 'missing';
     if (found.entry?.lease === this.keeper.id) this.#seen = found.revision;
     if (found.entry) return 'present';
     if (this.#seen === 0 || this.#seen >= found.revision) return 'missing';

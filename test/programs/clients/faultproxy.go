@@ -42,6 +42,8 @@ type faultProxy struct {
 	// Set before start, then read only.
 	fault  fault
 	target int // the number of the call that has the fault, from 1
+	// writeOnly rejects the reads of the HTTP API.
+	writeOnly bool
 	// beforeResponse is called after the member has executed a call. It can block, or be nil.
 	beforeResponse func()
 
@@ -80,7 +82,7 @@ func (p *faultProxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch {
 	case p.down.Load():
 		return nil, io.ErrUnexpectedEOF
-	case p.refusing.Load():
+	case p.refusing.Load(), p.writeOnly && r.Method == http.MethodGet:
 		return errorPage(http.StatusForbidden), nil
 	case r.URL.Path == extension.CombinedMethod: // this stream would hide the calls
 		return errorPage(http.StatusNotFound), nil

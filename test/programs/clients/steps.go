@@ -42,6 +42,12 @@ func refuse(_ context.Context, t *trial) error {
 	return nil
 }
 
+// denyReads must precede start.
+func denyReads(_ context.Context, t *trial) error {
+	t.proxy.writeOnly = true
+	return nil
+}
+
 func deliverLate(ctx context.Context, t *trial) error { return t.proxy.deliverLate(ctx) }
 
 func outlastLease(ctx context.Context, t *trial) error { return cluster.Pause(ctx, t.ttl+t.ttl/2) }

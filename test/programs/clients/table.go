@@ -12,7 +12,7 @@ type row struct {
 	title   string
 	action  string   // see [actor]
 	bytes   int      // of the value or the job; 0 means 1
-	without []string // the clients that do not have the action
+	without []string // the clients to which the row does not apply
 	fault   fault    // if set, the row runs once for each call, which then has this fault
 	steps   []step
 }
@@ -117,6 +117,9 @@ func registrationRows() []row {
 		registration("an instance returns after an outage", "register", cut, eventually(hasKeys(0)), heal, returns),
 		registration("an instance returns after another process with its ID", "register", registerBriefly, returns),
 		registration("an instance returns after its removal by a check", "register-checked", deleteKey, returns),
+		{title: "an instance returns without HTTP reads", action: "register", without: []string{"go", "shell"}, steps: []step{
+			denyReads, start, prints("held"), registerBriefly, returns,
+		}},
 		registration("a deregistered instance stays removed", "register", staysRemoved...),
 		registration("a deregistered instance with a check stays removed", "register-checked", staysRemoved...),
 	}

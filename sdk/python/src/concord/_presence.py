@@ -26,23 +26,18 @@ class Presence:
             await self.check()
         return self
 
-    async def check(self) -> Literal["present", "missing", "deregistered", "unreadable"]:
+    async def check(self) -> Literal["present", "missing", "deregistered"]:
         """Return the state of the instance, or raise UnavailableError."""
         try:
             entry, revision = await self._read(self._key)
-        except UnavailableError:
-            raise
-        except ConcordError:  # a caller may have only the permission to write
-            return "unreadable"
-        if entry:
-            if entry.get("lease") == self._lease:
-                self._seen = revision
-            return "present"
-        try:
+            if entry:
+                if entry.get("lease") == self._lease:
+                    self._seen = revision
+                return "present"
             return "deregistered" if 0 < self._seen < revision and await self._was_deregistered() else "missing"
         except UnavailableError:
             raise
-        except ConcordError:  # the lease has ended, or the changes are compacted
+        except ConcordError:  # the caller may only write, the lease has ended, or the changes are compacted
             return "missing"
 
     async def _was_deregistered(self) -> bool:
