@@ -6,10 +6,11 @@ rotation: ## change the cluster secret of three members twice while clients writ
 upgrade: ## upgrade a cluster from each released commit member by member while clients write
 	go -C test/programs run ./upgrade
 
-limits: ## test a member with clients that use many connections, watches and large results (needs ulimit -n 20000)
+limits: ## test a member with clients that use many connections, watches, large results and costly requests (needs ulimit -n 20000)
 	go -C test/programs run ./limits -only '^(idle|watches that|slow|incomplete|end)'
 	go -C test/programs run ./limits -memory-limit 256MiB -only 'large|leases|one stream|unread'
 	go -C test/programs run ./limits -nofile 1024 -idle 3000 -only '^idle'
+	go -C test/programs test ./costly -count=1 -timeout 2h -all -seed $(SEED)
 
 disks: ## fill the disk of a member, restart it and free space, on ext3, ext4, xfs, btrfs and tmpfs (needs root; skips what this machine lacks)
 	go -C test/programs run ./disks
@@ -113,7 +114,7 @@ telemetry-faults: ## test whether alerts, /readyz, cluster status and top report
 memory: build ## fill members in cgroups of 1 GiB with small and with large values; none may be killed; needs root
 	for size in 64 200000; do go -C test/programs run ./memory -binary "$(CURDIR)/bin/concord" -value $$size || exit; done
 
-incidents: build ## cause incidents, and check the first finding of concord doctor; needs root
+incidents: build ## cause incidents, check the first finding of concord doctor, and follow its advice; needs root
 	CONCORD=bin/concord test/incidents/run
 
 kubernetes: ## check the Helm chart, and run its manual on a real Kubernetes, with random failures and seed SEED (1); needs root
