@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/config"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -126,4 +127,39 @@ func TestWarnings(t *testing.T) {
 			t.Errorf("got the log %q, want %q once", &logged, want)
 		}
 	}
+}
+
+// slowPast is a store that needs a minute to read a past revision.
+type slowPast struct{ kv.Store }
+
+func (s slowPast) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	if r.Revision != 0 && !retry.Sleep(ctx, time.Minute) {
+		return kv.RangeResult{}, ctx.Err()
+	}
+	return s.Store.Range(ctx, r)
+}
+
+func TestUndecidedStartIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, cache := slowPast{concordtest.Start(t, 1).Node(0)}, newCache(t)
+		putValue(t, s, "app/v", "1")
+		first, err := config.BindCached(t.Context(), s, "app/", field[int]{}, cache)
+		if err != nil {
+			t.Fatal(err)
+		}
+		first.Close()
+		if _, err := kv.Delete(t.Context(), s, "app/v"); err != nil {
+			t.Fatal(err)
+		}
+		b, err := config.BindCached(t.Context(), s, "app/", field[int]{}, cache)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		atStart := b.Get().V
+		time.Sleep(2 * time.Minute)
+		if atStart != 1 || b.Get().V != 0 || b.Err() != nil {
+			t.Errorf("got %d, and then %v, %v; want 1, and then the default", atStart, b.Get(), b.Err())
+		}
+	})
 }

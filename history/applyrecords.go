@@ -16,6 +16,16 @@ import (
 
 func isRecord(key []byte) bool { return bytes.HasPrefix(key, []byte(applyrecord.Prefix)) }
 
+// changesOwnership reports whether c changes which versions of keys a configuration may prune.
+func changesOwnership(c kv.KeyChange) bool {
+	if !isRecord(c.Key) {
+		return false
+	}
+	before, _ := applyrecord.Decode(c.Prev) // an invalid record has no entries
+	after, _ := applyrecord.Decode(c.New)
+	return slices.ContainsFunc(before.Differences(after), func(key string) bool { return before[key].Version != after[key].Version })
+}
+
 // resolveRecord returns the old key-value pair k in a form that an undo can write back. In a
 // record, the revision 0 stands for k.ModRevision, which the write changes.
 func resolveRecord(k *kv.KeyValue) *kv.KeyValue {

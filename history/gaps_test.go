@@ -2,6 +2,7 @@ package history_test
 
 import (
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,11 +37,10 @@ func TestLeasedKeyInBusyGap(t *testing.T) {
 	f.write("-heartbeat")
 	f.compact()
 	r := prefixTo("app/", target)
-	f.equal(skipped(f.plan(r)), "app/k:unverified")
-	_, err = f.try(r)
-	f.equal(kv.CodeOf(err), kv.FailedPrecondition)
-	f.expect("app/certain=1 app/k=new")
-	r.Force = true
+	cautions := strings.Join(f.plan(r).Cautions(), "\n")
+	if !strings.Contains(cautions, "app/k") || strings.Contains(cautions, "app/certain") {
+		t.Errorf("got the cautions %q, want only app/k", cautions)
+	}
 	f.undo(r)
 	f.expect("")
 }

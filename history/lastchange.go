@@ -181,7 +181,7 @@ func (c *ownChange) checkIntended() error {
 		if coordinates(class) {
 			return inDoubt(c.revisions, "the caller's last change, revision %d, concerns a %s", rev, class)
 		}
-		isApplied := schemakey.Is(k.Key) || isRecord(k.Key)
+		isApplied := schemakey.Is(k.Key) || changesOwnership(k)
 		plain = plain || isApplied || class == "" && (k.Prev != nil && k.Prev.Lease == 0 || k.New != nil && k.New.Lease == 0)
 	}
 	switch {

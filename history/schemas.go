@@ -67,7 +67,7 @@ type schemaChange struct {
 func (s *schemaChange) prefix() []byte { return s.Key[len(schemakey.Prefix):] }
 
 // addSchemas restores the schemas that were changed together with the selected keys: neither might
-// be valid without the other. A schema that was set on its own stays, and checks the undo.
+// be valid without the other. A schema that was only set on its own stays, and checks the undo.
 func (p *Plan) addSchemas(ctx context.Context) error {
 	if !p.Recorded || len(p.Request.End) == 0 || p.Request.To >= p.Request.Base {
 		return nil

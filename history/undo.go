@@ -117,7 +117,7 @@ type Plan struct {
 	// Gaps lists the revision ranges that are missing from the history. A gap normally prevents the undo, because it may hide changes.
 	//
 	// A gap does not prevent the undo if it affects only frequently written keys, such as heartbeats and locks; see [kv.SeriesBusy].
-	// It only makes the deletion of a key that was created afterwards [Unverified].
+	// [Plan.Cautions] then names the deleted keys that can have existed with a lease or TTL.
 	Gaps []kv.HistoryGap
 	// Recorded reports whether the cluster records a history of changes. If it does not, the undo takes the old values from the
 	// revisions that the store still has in memory.
@@ -248,7 +248,6 @@ func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 	if err != nil {
 		return &p, err
 	}
-	p.skipUnverified()
 	if err := p.skipUnchecked(ctx); err != nil {
 		return nil, err
 	}
@@ -258,19 +257,15 @@ func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 	return &p, p.planRecords(ctx)
 }
 
-// skipUnverified removes the deletion of each key that can have existed at the target with a lease
-// or TTL. A gap of the series busy hides the end of such a key, so its successor looks new.
-func (p *Plan) skipUnverified() {
-	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool {
-		if c.New != nil || p.Request.Force {
-			return false
+// uncertainDeletions returns the quoted keys that the undo deletes, although they can have existed
+// at the target with a lease or TTL. A gap of the series busy hides the end of such a key.
+func (p *Plan) uncertainDeletions() (keys []string) {
+	for _, c := range p.Changes {
+		if c.New == nil && hasGap(p.Gaps, kv.SeriesBusy, p.Request.To+1, c.Old.CreateRevision-1) {
+			keys = append(keys, quote(c.Key))
 		}
-		hidden := hasGap(p.Gaps, kv.SeriesBusy, p.Request.To+1, c.Old.CreateRevision-1)
-		if hidden {
-			p.skip(c.Key, Unverified)
-		}
-		return hidden
-	})
+	}
+	return keys
 }
 
 func (p *Plan) skip(key []byte, why Reason) { p.Skipped = append(p.Skipped, Skipped{key, why}) }
@@ -376,6 +371,14 @@ func (p *Plan) Cautions() []string {
 	if p.partOf != 0 {
 		all[fmt.Sprintf("this is only a part of a change that has several revisions, from revision %d; "+
 			"to revert all of them, restore its keys to revision %d", p.partOf, p.partOf-1)] = true
+	}
+	const maxNames = 10
+	uncertain := p.uncertainDeletions()
+	if len(uncertain) > maxNames {
+		uncertain = append(uncertain[:maxNames], fmt.Sprintf("and %d more", len(uncertain)-maxNames))
+	}
+	if len(uncertain) > 0 {
+		all["a gap of the history hides whether these deleted keys existed with a lease or TTL: "+strings.Join(uncertain, ", ")] = true
 	}
 	for _, s := range p.keptSchemas {
 		all[fmt.Sprintf("revision %d has changed the schema of %s, which this undo does not restore", s.revision, quote(s.prefix()))] = true

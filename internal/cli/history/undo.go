@@ -137,8 +137,6 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	}
 	var res history.UndoResult
 	switch err = p.Check(); {
-	case errors.Is(err, history.ErrConflict) && r.To != 0:
-		err = clierr.WithHint(err, "At that time, such a key was absent, or had a lease or TTL. --force deletes it, and --partial keeps it.")
 	case errors.Is(err, history.ErrConflict):
 		printLaterChange(ctx, env, c, p)
 		err = clierr.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")

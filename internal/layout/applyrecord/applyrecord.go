@@ -53,6 +53,9 @@ type Entry struct {
 	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in
 	// bytes. It is nil if the length is unknown.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
+	// OtherPrefixes contains the lengths of further prefixes whose configurations have the same name,
+	// and contain the key too.
+	OtherPrefixes []int `json:"other_prefixes,omitempty"`
 	// Released is true if the configuration does not contain the key. The entry only passes Version
 	// on to the configurations that do.
 	Released bool `json:"released,omitempty"`
@@ -63,7 +66,8 @@ type Entry struct {
 // Equal reports whether two entries for the same key state the same facts.
 func (e Entry) Equal(other Entry) bool {
 	samePrefix := e.PrefixBytes == nil || other.PrefixBytes == nil || *e.PrefixBytes == *other.PrefixBytes
-	return samePrefix && e.Version == other.Version && e.Released == other.Released && e.Foreign == other.Foreign
+	sameContents := samePrefix && slices.Equal(e.OtherPrefixes, other.OtherPrefixes) && e.Released == other.Released
+	return sameContents && e.Version == other.Version && e.Foreign == other.Foreign
 }
 
 // Restored returns e after an undo has written the version old of its key again, as the version
@@ -121,7 +125,8 @@ func (r Entries) KeepContents(other Entries) {
 			continue
 		}
 		e, listed := r[key]
-		r[key] = Entry{Key: kept.Key, Version: e.Version, PrefixBytes: kept.PrefixBytes, Foreign: !listed || e.Foreign}
+		kept.Version, kept.Foreign = e.Version, !listed || e.Foreign
+		r[key] = kept
 	}
 }
 
@@ -147,7 +152,8 @@ func Decode(k *kv.KeyValue) (Entries, error) {
 		entries[string(e.Key)] = e
 	}
 	for _, e := range stored.Foreign {
-		entries[string(e.Key)] = Entry{Key: e.Key, PrefixBytes: e.PrefixBytes, Foreign: true}
+		e.Version, e.Foreign = Version{}, true
+		entries[string(e.Key)] = e
 	}
 	return entries, nil
 }

@@ -79,9 +79,9 @@ type Plan struct {
 	revision kv.Revision // of the keys that New has read
 	compare  []kv.Compare
 	ops      []kv.Op
-	// read contains the conditions for the keys and records that the plan reads, but does not write.
-	read    []kv.Compare
-	related []kv.Compare // the conditions of DependOn
+	read     []kv.Compare // the conditions for the unchanged keys
+	records  []kv.Compare // the condition for the records of other configurations
+	related  []kv.Compare // the conditions of DependOn
 }
 
 // New compares the store with a configuration.
@@ -267,13 +267,15 @@ var ErrOutdated = fmt.Errorf("a related key: %w", ErrConflict)
 // Commit makes all changes at one revision, which it returns. If another client has changed one of the keys
 // since [New], it changes nothing and returns an error that wraps [ErrConflict].
 func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
-	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related, p.read), Success: p.ops}
+	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related, p.records, p.read), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
-	if IsTooLarge(err) && len(p.read) > 0 {
-		// The limits restrict the changes, not the size of a configuration. Its record still makes
-		// two of its runs conflict.
-		txn.Compare = slices.Concat(p.compare, p.related)
-		res, err = s.Txn(ctx, txn)
+	// The limits restrict the changes, not the size of a configuration. Its own record still makes
+	// two runs conflict. The condition for the other records goes only if exactly it does not fit.
+	for _, optional := range []int{len(p.read), len(p.records)} {
+		if IsTooLarge(err) && optional > 0 {
+			txn.Compare = txn.Compare[:len(txn.Compare)-optional]
+			res, err = s.Txn(ctx, txn)
+		}
 	}
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
 		// A full cluster accepts only deletes. Retry without the final put, which updates the list of owned keys. Deleted keys that

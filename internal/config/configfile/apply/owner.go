@@ -42,8 +42,10 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 	}
 	writes := differs || joins
 	if writes {
-		p.compare = append(p.compare, unchanged(key, version.Changed))
 		p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: value})
+	}
+	if writes || adopts {
+		p.compare = append(p.compare, unchanged(key, version.Changed))
 	} else {
 		p.read = append(p.read, unchanged(key, version.Changed))
 	}
@@ -93,7 +95,7 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	if usesOthers && p.others.scope != "" {
 		// Another configuration can add or drop one of these keys without writing it.
 		scope := []byte(p.others.scope)
-		p.read = append(p.read, kv.Compare{
+		p.records = append(p.records, kv.Compare{
 			Key: scope, End: kv.Prefix(scope), Target: kv.CompareMod, Relation: kv.Less, Number: int64(p.others.revision) + 1,
 		})
 	}
@@ -103,6 +105,13 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 // drop removes a key from the configuration. current is nil if the key does not exist.
 func (p *Plan) drop(ctx context.Context, key string, current *kv.KeyValue) error {
 	own := p.record.keys[key]
+	sizes := p.record.otherPrefixes(key)
+	if len(sizes) > 0 {
+		own.PrefixBytes, own.OtherPrefixes = &sizes[0], sizes[1:]
+		p.record.keys[key] = own
+		p.Released = append(p.Released, key)
+		return nil
+	}
 	hasVersion := current != nil && own.Version == applyrecord.VersionOf(current)
 	if own.Released && hasVersion { // the configuration that contains the key deletes it
 		return nil

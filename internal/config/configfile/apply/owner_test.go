@@ -53,6 +53,9 @@ func TestPruneDeletesOnlyOwnKeys(t *testing.T) {
 		{"a shorter prefix", "web p/ a=1 test/b=1; web p/test/ c=1", "p/a p/test/b p/test/c"},
 		{"no prefix", "web p/ a=1; web - b=1", "b p/a"},
 		{"a key moves to another prefix", "web p/ a=1 db/k=1; web p/db/ k=1; web p/ a=1", "p/a p/db/k"},
+		{"two prefixes contain a key", "web p/ db/k=1; web p/db/ k=1; web p/db/ a=1", "p/db/a p/db/k"},
+		{"both prefixes drop it", "web p/ db/k=1; web p/db/ k=1; web p/db/ a=1; web p/ b=1", "p/b p/db/a"},
+		{"the first prefix drops it first", "web p/ db/k=1; web p/db/ k=1; web p/ b=1; web p/db/ a=1", "p/b p/db/a"},
 		{"a key moves", "one p/ a=1 k=1; two p/ k=1; one p/ a=1", "p/a p/k"},
 		{"a key moves and changes", "one p/ a=1 k=1; two p/ k=2; one p/ a=1", "p/a p/k"},
 		{"a key moves to a nested configuration", "p/ p/ a=1 db/k=1; p/db/ p/db/ k=1; p/ p/ a=1", "p/a p/db/k"},
@@ -177,8 +180,9 @@ func TestCorrectionInTheFileIsPruned(t *testing.T) {
 }
 
 // The second configuration cannot read the other record, so it lists the key without writing it.
+// The comparison of the unchanged key exceeds the limit.
 func TestListingStopsAPlannedPrune(t *testing.T) {
-	store := kvtest.NewModel(kv.Limits{})
+	store := kvtest.NewModel(kv.Limits{Ops: 3})
 	apply(t, store, "a=1 k=1", false)
 	r := request("a=1")
 	r.Prune = true

@@ -41,13 +41,25 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
 	// size is the length of the prefix with which the key was written, or nil if that was not recorded.
-	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
+	sameSize := size == nil || *size == len(r.prefix) || slices.Contains(r.keys[key].OtherPrefixes, len(r.prefix))
+	return strings.HasPrefix(key, r.prefix) && sameSize
 }
 
 // set records e as the entry of a key with the current prefix.
 func (r *record) set(key string, e applyrecord.Entry) {
 	e.Key, e.PrefixBytes = []byte(key), new(len(r.prefix))
+	e.OtherPrefixes = r.otherPrefixes(key)
 	r.keys[key] = e
+}
+
+// otherPrefixes returns the lengths of the other prefixes with which r contains the key.
+func (r *record) otherPrefixes(key string) []int {
+	e := r.keys[key]
+	sizes := slices.Clone(e.OtherPrefixes)
+	if e.PrefixBytes != nil && !e.Released {
+		sizes = append(sizes, *e.PrefixBytes)
+	}
+	return slices.DeleteFunc(sizes, func(size int) bool { return size == len(r.prefix) })
 }
 
 // changes returns the keys whose entries the plan changes.

@@ -130,7 +130,9 @@ func (p *Plan) restoreVersion(r *record, key string, now applyrecord.Version) {
 	switch {
 	case old == nil:
 	case describes(p.others.keys[key], old): // the caller may be unable to update the other record
-		r.set(key, applyrecord.Entry{Version: now, Released: !r.keys.Contains(key)})
+		e.Key, e.Version = old.Key, now
+		e.Foreign, e.Released = false, !r.keys.Contains(key)
+		r.keys[key] = e
 	case listed:
 		r.keys[key] = e.Restored(applyrecord.VersionOf(old), now)
 	}
