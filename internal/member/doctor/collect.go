@@ -132,11 +132,19 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
 	all.Keys = mostUsed(all.Keys)
 	for i := range all.Findings {
-		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, "if it lasts, read the log of the leader and of the named members")
+		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, defaultAdvice(all.Findings[i].Kind))
 	}
 	slices.SortStableFunc(all.Events, func(a, b kv.ClusterEvent) int { return cmp.Compare(a.Time, b.Time) })
 	slices.SortStableFunc(all.Slow, func(a, b kv.SlowRequest) int { return cmp.Compare(a.Time, b.Time) })
 	return all, ctx.Err()
+}
+
+// defaultAdvice returns the advice for a finding whose source gives none.
+func defaultAdvice(kind string) string {
+	if kind == "backups" {
+		return "check that the storage is mounted or reachable on every member, and writable; the backups then resume by themselves"
+	}
+	return "if it lasts, read the log of the leader and of the named members"
 }
 
 // markMeasured adds the problems that the latest measurement of the member has found.
