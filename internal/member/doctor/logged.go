@@ -118,7 +118,8 @@ var warningRules = []*warningRule{
 	},
 	{
 		messages: []string{"cannot finish a login with a browser"},
-		kind:     "issuer", shown: "issuer", lasts: untilRepeated, next: "its log has the error; check the client ID and the secret of the issuer",
+		kind:     "issuer", shown: "issuer", lasts: untilRepeated,
+		next: "its log has the error; check the client ID and the secret of the issuer",
 	},
 	{
 		messages: []string{"failed to export traces or metrics"},

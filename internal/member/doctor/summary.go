@@ -19,7 +19,8 @@ func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: sho
 type period struct{ from, to int64 }
 
 // occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor' must not show a duration for them.
-var occurrences = strings.Fields("crash panic stranger pause empty_start elections slow_requests refusals throttled token_expired large_reads")
+var occurrences = strings.Fields(`crash panic stranger pause empty_start elections slow_requests refusals throttled token_expired
+	large_reads`)
 
 const (
 	absence     = "unresponsive member_fault member_down no_report behind learner link slow_link client_port gossip_port"
