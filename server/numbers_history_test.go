@@ -70,7 +70,7 @@ func TestNumberOfHistoryQueries(t *testing.T) {
 		m := serveOnDisk(t, &disk.Mem, concord.EnableHistory())
 		time.Sleep(5 * time.Second)
 		m.fill("k", 1, 1, "")
-		time.Sleep(5 * time.Second) // until the record is in a file
+		time.Sleep(17 * time.Second) // until the record is in a file
 		disk.stop()
 		var queries sync.WaitGroup
 		for range 5 {

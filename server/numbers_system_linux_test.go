@@ -28,9 +28,7 @@ func setFileLimit(t *testing.T, files uint64) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
 		t.Fatal(err)
 	}
-	if files > old.Max {
-		t.Skipf("needs a hard limit of %d open files", files)
-	}
+	need.That(t, files <= old.Max, fmt.Sprintf("a hard limit of %d open files", files))
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: files, Max: old.Max}); err != nil {
 		t.Fatal(err)
 	}
