@@ -28,7 +28,7 @@ func TestNumbersOfRequestsAboveTheMemoryLimit(t *testing.T) {
 	virtual.Subtest(t, "HTTP", func(t *testing.T) {
 		p := startPools(t, limit)
 		p.web.Transport.(*http.Transport).ExpectContinueTimeout = time.Second
-		p.expect("PUT /v1/keys/p", awaitContinue, letters(limit/4), 200, "")
+		p.expect("PUT /v1/keys/p", awaitContinue, letters(limit/4), 201, "")
 		p.expect("PUT /v1/keys/p", awaitContinue, letters(limit/4+1), 429, "permits requests of 16 MiB")
 	})
 }
