@@ -149,8 +149,7 @@ func TestNumbersOfPools(t *testing.T) {
 		{"gRPC counts twice", "gRPC", 1, 1 << 20, "gRPC", 1 << 20, 1<<20 + 1, "waits"},
 		{"HTTP counts four times", "gRPC", 1, 1 << 20, "HTTP", 512 << 10, 512<<10 + 1, "waits"},
 		{"gRPC above the pool runs alone", "gRPC", 1, 3 << 20, "gRPC", 256 << 10, 256<<10 + 1, "waits"},
-		// An HTTP body does not wait if the read that passes 256 KiB is its last one.
-		{"HTTP above the pool runs alone", "HTTP", 1, 2 << 20, "HTTP", 256 << 10, 512<<10 + 1, "waits"},
+		{"HTTP above the pool runs alone", "HTTP", 1, 2 << 20, "HTTP", 256 << 10, 256<<10 + 1, "waits"},
 		{"an unknown length runs alone", "chunked", 1, 800 << 10, "gRPC", 256 << 10, 256<<10 + 1, "waits"},
 		{"pool of medium requests", "data", 31, 128 << 10, "data", 128 << 10, 128<<10 + 1, refused},
 		{"smallest medium request", "data", 32, 128 << 10, "data", 64<<10 - 1, 64 << 10, refused},

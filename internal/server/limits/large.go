@@ -80,6 +80,9 @@ func (b *largeBody) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+	if b.memory == nil {
+		p = p[:min(int64(len(p)), LargeMessage-b.read)]
+	}
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)
 	if b.memory != nil {
