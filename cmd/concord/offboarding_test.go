@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/fakeissuer"
 	"github.com/concord-kv/concord/test/harness/need"
@@ -62,6 +65,56 @@ func TestOffboarding(t *testing.T) {
 	do(0, "token:other +keep +this request.*token:root +keep +the current member", "auth offboard machine:n1 --token-file other --keep rule:jobs")
 	do(3, "auth offboard machine:n9", "cluster remove n9")
 	do(0, "users still exist.*bob.*These rules.*jobs", "cluster rotate-keys --now")
+}
+
+func TestOffboardingAfterAnAbandonedJoin(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	n1, n2 := s.machine("n1"), s.machine("n2")
+	n1.start(n1.initArgs()).await("Started n1")
+	do := func(code int, pattern, command string) string {
+		t.Helper()
+		return n1.root(code, pattern, strings.Fields(command+" --timeout 1m")...)
+	}
+	awaitPlan := func(pattern string) {
+		t.Helper()
+		s.until(pattern, "auth", "offboard", "dave", "--dry-run", "--profile", n1.home)
+	}
+	s.saveSecret("dave", do(0, "", "token create --role root --name dave"))
+	join := n2.joinArgs(do(0, "", "cluster invite -o value --token-file dave"))
+	n2.start(join).await("n2 joined")
+	n2.root(0, "", "token", "create", "--role", "root", "--name", "of-member")
+	s.check(n2.process.Terminate())
+	do(0, "token:machine-n2 +keep", "auth offboard dave --dry-run")
+
+	s.until("revoked|not found", "token", "revoke", "joining-n2", "--profile", n1.home)
+	invited, err := invitation.ParseToken(do(0, "", "cluster invite -o value --token-file dave"))
+	s.check(err)
+	port, err := net.Listen("tcp", "127.0.0.1:0")
+	s.check(err)
+	defer port.Close()
+	stray := setup.Joiner{
+		Name: "n2", RootToken: kv.NewSecretToken(), Listeners: []net.Listener{port},
+		PeerAddrs: func(string) []string { return []string{port.Addr().String()} },
+	}
+	poll.Until(t, "a join under the name of the stopped member", func() bool {
+		_, err := stray.Join(t.Context(), &invited)
+		return err == nil
+	})
+	s.saveSecret("stray", stray.RootToken)
+	do(0, "", "token create --role root --name of-stray --token-file stray")
+	do(4, "(?s)lockout is incomplete.*token:machine-n2.*the member if it is down", "auth offboard dave")
+	do(6, "", "put k v --token-file dave")
+
+	n2.start(join).await("n2 joined")
+	awaitPlan(`(?s)token:machine-n2 +keep.*token:machine-n2-\w+ +revoke.*of-member +keep.*of-stray +revoke`)
+	s.until("Ended: token:machine-n2-", "auth", "offboard", "dave", "--keep", "of-stray", "--profile", n1.home)
+	do(6, "", "put k v --token-file stray")
+	n2.root(0, "", "put", "k", "v")
+	for range 2 {
+		do(0, "", "cluster rotate-keys --now")
+		awaitPlan("(?s)of-member +keep.*of-stray +revoke[^;]*$")
+	}
 }
 
 func TestOffboardingKeepsOlderCredentials(t *testing.T) {

@@ -49,8 +49,9 @@ func (n *Node) initSecurity() (err error) {
 	return nil
 }
 
+// newKeyHost also connects n.Access to the result.
 func (n *Node) newKeyHost() *keyhost.Host {
-	return &keyhost.Host{
+	host := &keyhost.Host{
 		ID: n.id, Machine: n.machine, Tokens: n, Members: n.Members, Caller: n.Caller, CallAddr: n.callPeer,
 		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
 			return n.propose(asCluster(ctx), nil, encode)
@@ -67,6 +68,8 @@ func (n *Node) newKeyHost() *keyhost.Host {
 			return n.keys.IDs(), outdated
 		},
 	}
+	n.Holdings = host.Holdings
+	return host
 }
 
 func readSecretFile(path string) (string, error) {

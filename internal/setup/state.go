@@ -28,6 +28,10 @@ const (
 	keyFile       = "ca.key"
 )
 
+// TokenIDFile is the file in [Layout.KeysDir] with the ID of the root token from the setup. The
+// member of a service cannot read the profile, which contains the token.
+const TokenIDFile = "token-id"
+
 // State records for which cluster a machine was set up.
 type State struct {
 	Version int    `json:"version"`
@@ -193,7 +197,7 @@ func (l Layout) CheckWritable(dataSetting string) error {
 // their files. It then clears s.Pending and saves s.
 func (l Layout) Finish(s *State) error {
 	p := s.Pending
-	if err := l.writeKeys(&p.Keys); err != nil {
+	if err := l.writeKeys(&p.Keys, p.Token); err != nil {
 		return err
 	}
 	if err := l.WriteSettings(p.Settings); err != nil {
@@ -216,11 +220,18 @@ func (l Layout) Finish(s *State) error {
 	return l.SaveState(s)
 }
 
-func (l Layout) writeKeys(k *Keys) error {
+func (l Layout) writeKeys(k *Keys, token string) error {
+	id, err := kv.ParseSecretToken(token)
+	if err != nil {
+		return err
+	}
 	if err := l.MakeDir(l.KeysDir()); err != nil {
 		return err
 	}
-	for name, text := range map[string]string{secretFile: k.Secrets + "\n", authorityFile: k.Authorities, keyFile: k.AuthorityKey} {
+	files := map[string]string{
+		secretFile: k.Secrets + "\n", authorityFile: k.Authorities, keyFile: k.AuthorityKey, TokenIDFile: id.String() + "\n",
+	}
+	for name, text := range files {
 		path := filepath.Join(l.KeysDir(), name)
 		if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
 			return fmt.Errorf("%s is not a regular file; replace it with a copy of its content, and repeat the command", path)

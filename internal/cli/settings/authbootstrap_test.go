@@ -37,6 +37,7 @@ func TestGeneratedRootTokenIsNeverIncomplete(t *testing.T) {
 
 func TestRootTokenFileRevivesNoToken(t *testing.T) {
 	for name, c := range map[string]struct {
+		label string
 		role  string
 		ttl   time.Duration
 		level uint32
@@ -46,6 +47,8 @@ func TestRootTokenFileRevivesNoToken(t *testing.T) {
 		"revoked with a TTL": {role: kv.RootName, ttl: time.Hour, level: 4, revoked: true},
 		"expired":            {role: kv.RootName, ttl: time.Second, level: 4},
 		"expired at level 3": {role: kv.RootName, ttl: time.Second, level: 3, inFile: true},
+		"join-ci, revoked":   {label: "join-ci", role: kv.RootName, ttl: time.Hour, level: 4, revoked: true},
+		"join-ci, expired":   {label: "join-ci", role: kv.RootName, ttl: time.Second, level: 4},
 		"not root":           {role: kv.BackupRole, level: 4, inFile: true, revoked: true},
 		"keys deleted":       {role: kv.RootName, level: 4, inFile: true, revoked: true, keysDeleted: true},
 	} {
@@ -67,7 +70,7 @@ func TestRootTokenFileRevivesNoToken(t *testing.T) {
 			must(node.Bootstrap(ctx, kv.TokenID{1}))
 			secret := kv.NewSecretToken()
 			id, _ := kv.ParseSecretToken(secret)
-			_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Roles: []string{c.role}, TTL: c.ttl})
+			_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: c.label, Roles: []string{c.role}, TTL: c.ttl})
 			must(nil, err)
 			if c.inFile && !worksAfterStart(secret) {
 				t.Fatalf("%s: the valid token does not work", name)

@@ -39,6 +39,9 @@ type Host struct {
 
 // Access implements [kv.AuthStore] and [kv.AccessTokenStore]. It is safe for concurrent use.
 type Access struct {
+	// Holdings asks the named members which root tokens they hold. Set it before the first request.
+	Holdings func(ctx context.Context, names []string) map[string]auth.Holding
+
 	host           Host
 	renewingTokens sync.Map      // IDs of login tokens that a call is renewing
 	endingRoot     chan struct{} // full while a call ends a root credential

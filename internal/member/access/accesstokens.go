@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"errors"
+	"regexp"
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
@@ -30,10 +31,23 @@ func (a *Access) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 	if err != nil {
 		return kv.AccessToken{}, kv.Header{}, err
 	}
-	if created, ok := a.host.Machine.AuthTables().AccessToken(t.ID); ok {
-		return created, h, nil
+	created, ok := a.host.Machine.AuthTables().AccessToken(t.ID)
+	if !ok {
+		return kv.AccessToken{}, h, kv.ErrTokenNotFound // it was revoked immediately
 	}
-	return kv.AccessToken{}, h, kv.ErrTokenNotFound // it was revoked immediately
+	// The state machine records no expiry of what it takes for a join token, so record it in advance.
+	if created.IsJoinToken() && !isInvitation(&created) {
+		err = a.recordRevocation(ctx, t.ID)
+	}
+	return created, h, err
+}
+
+var invitationName = regexp.MustCompile(`^` + kv.JoinTokenPrefix + `[0-9a-f]{8}-[0-9]+$`)
+
+// isInvitation reports whether t has a name as 'concord cluster invite' generates it. Such a token
+// has no secret that --root-token-file accepts.
+func isInvitation(t *kv.AccessToken) bool {
+	return t.IsJoinToken() && invitationName.MatchString(t.Name)
 }
 
 var errMachineLabel = kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "only the cluster can create the root token of a machine"),
@@ -93,7 +107,7 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 		return err
 	}
 	token, _ := tables.AccessToken(id)
-	fitsRootTokenFile := tables.AccessTokenIsRoot(id) && !token.IsJoinToken()
+	fitsRootTokenFile := tables.AccessTokenIsRoot(id) && !isInvitation(&token)
 	if !permitted || !fitsRootTokenFile {
 		return nil
 	}

@@ -35,6 +35,7 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 		var group errgroup.Group
 		group.SetLimit(parallel)
 		changed := false
+		var undecided []string
 		for _, s := range steps {
 			if round > 0 && s.Identity != "" { // each plan repeats the logout of an identity, so the rounds would never end
 				continue
@@ -42,16 +43,35 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 			if round == 0 || s.Ends() {
 				all = append(all, wiring.OffboardingStep{Credential: s.Credential, Action: s.Action, Reason: s.Reason, Root: s.Root})
 			}
-			if s.Ends() && !r.DryRun {
+			switch {
+			case r.DryRun:
+			case s.Undecided():
+				undecided = append(undecided, s.Credential)
+			case s.Ends():
 				changed = true
 				group.Go(func() error { return a.end(ctx, &s) })
 			}
 		}
-		if err := group.Wait(); err != nil || !changed {
+		if err := group.Wait(); err != nil {
 			return all, err
+		}
+		if !changed {
+			return all, checkDecided(undecided)
 		}
 	}
 	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", r.Who)
+}
+
+// checkDecided returns an error if an offboarding has skipped credentials; see [auth.Step.Undecided].
+func checkDecided(undecided []string) error {
+	if len(undecided) == 0 {
+		return nil
+	}
+	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+		"the lockout is incomplete: these credentials remain valid, because they may belong to a current member: %q; "+
+			"all other steps are done", undecided),
+		"start the member if it is down, and repeat the request; otherwise end each of them yourself, for example with "+
+			"'concord token revoke', or name it as a credential to keep; 'concord cluster rotate-keys --now' replaces the tokens of all machines")
 }
 
 // planOffboarding returns the next steps for revoking someone's credentials. The last argument is a note for error messages, such as
@@ -79,6 +99,11 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
+	if names := auth.MembersToAsk(steps); len(names) > 0 {
+		informed := *o
+		informed.Holdings = a.Holdings(ctx, names)
+		steps, err = tables.PlanOffboarding(informed)
+	}
 	// Fail if a credential would stay valid because it looks old, but the audit log has a gap. An attacker may have changed the
 	// credential recently and erased the audit record.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {

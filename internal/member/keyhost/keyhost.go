@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,7 +22,12 @@ type Service interface {
 	Serve(ctx context.Context, request json.RawMessage) (any, error)
 	// Report identifies the cryptographic keys that the member uses. It returns nil if the member has no cluster secret.
 	Report() *kv.KeyReport
+	// Holdings asks the members with these names which root tokens their machines have.
+	Holdings(ctx context.Context, names []string) map[string]Holding
 }
+
+// Holding is what a member says about the root token of its machine.
+type Holding = auth.Holding
 
 // Host gives a [Service] access to the components of its member. The member sets the exported fields.
 type Host struct {
@@ -123,6 +129,14 @@ func (h *Host) Serve(ctx context.Context, r Request) (any, error) {
 		return (*s).Serve(ctx, r.Content)
 	}
 	return nil, errNoService
+}
+
+// Holdings calls [Service.Holdings]. It returns nil if no [Service] is attached.
+func (h *Host) Holdings(ctx context.Context, names []string) map[string]Holding {
+	if s := h.service.Load(); s != nil {
+		return (*s).Holdings(ctx, names)
+	}
+	return nil
 }
 
 // Report describes the cryptographic keys that the member uses, for its status. It returns nil if no [Service] is attached, or if

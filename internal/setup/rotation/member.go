@@ -126,6 +126,7 @@ func (s *service) enter(ctx context.Context, old state, v version, to phase) (st
 		next := old.advance()
 		return next, s.retire(ctx, Fingerprints(old.Secrets, old.Authority.Authorities), &next)
 	}
+	old.Join = s.host.Machine.AuthTables().JoinOf(s.Name, s.Files.holding(&old))
 	if err := s.addRootToken(ctx, old.NextToken); err != nil {
 		return old, err
 	}
@@ -162,10 +163,8 @@ func (s *service) report() (report, error) {
 	if err != nil {
 		return report{}, err
 	}
-	r := report{Member: s.host.ID, Version: stored.Next.Version, Phase: stored.Phase}
-	if id, err := kv.ParseSecretToken(stored.Token); err == nil {
-		r.Token = id.String()
-	}
+	held := s.Files.holding(&stored)
+	r := report{Member: s.host.ID, Version: stored.Next.Version, Phase: stored.Phase, Token: held.Token, Join: held.Join}
 	var outdated int
 	switch r.Keys, outdated = s.keysInUse(); {
 	case !slices.Equal(r.Keys.Secrets, want.Secrets) || !slices.Equal(r.Keys.Authorities, want.Authorities):

@@ -19,8 +19,10 @@ type report struct {
 	// phase of the key rotation, the field Unsettled gives the reason.
 	Keys      kv.KeyReport `json:"keys"`
 	Unsettled string       `json:"unsettled,omitempty"`
-	// Token is the ID of the new root token that the key rotation has created for this member's machine.
+	// Token is the ID of the root token of this member's machine, and Join is [state.Join]. Up to
+	// 0.5.0, a member knows only a token from a key rotation.
 	Token string `json:"token,omitempty"`
+	Join  string `json:"join,omitempty"`
 }
 
 // participant is a member that takes part in a key rotation, with its progress report. addr is the peer address at which it has
@@ -121,10 +123,10 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 func obsoleteTokens(v version, members []participant, tokens []kv.AccessToken) []kv.AccessToken {
 	current := map[string]bool{}
 	for _, p := range members {
-		if p.report.Version == v {
+		if p.report.Version == v || p.report.Token != "" {
 			current[p.report.Token] = true
 		} else if own := tokensOf(p.Name, tokens); len(own) > 0 {
-			// This member has joined after the key rotation, so treat the newest root token of its machine as the current one.
+			// This member has joined after the key rotation and names no token, so keep the newest.
 			current[slices.MaxFunc(own, func(a, b kv.AccessToken) int { return cmp.Compare(a.Created, b.Created) }).ID.String()] = true
 		}
 	}

@@ -105,6 +105,8 @@ type state struct {
 	// field Token, as soon as the cluster has stored the new token.
 	NextToken string `json:"next_token"`
 	Token     string `json:"token,omitempty"`
+	// Join identifies the join of this machine. The cluster forgets it with the first root token.
+	Join string `json:"join,omitempty"`
 	// Replaced contains the hashes of this machine's past and current root tokens and CAs. A client profile that uses any of them is
 	// updated to the current ones.
 	Replaced []string `json:"replaced"`

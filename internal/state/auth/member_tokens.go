@@ -7,44 +7,101 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// memberTokens maps the name of each current member to the root token that its machine holds.
-type memberTokens map[string]memberToken
-
-type memberToken struct {
-	token *accessToken
-	// contested is true if older tokens have the same machine name. The state does not show
-	// whether the machine with the newest token has completed its join.
-	contested bool
+// Holding is what a member says about the root token of its machine. An empty field is unknown.
+type Holding struct {
+	// Token is the ID of the token.
+	Token string
+	// Join is the result of [Tables.JoinOf] from before the machine's first key rotation. The
+	// token from a rotation has no lineage.
+	Join string
 }
 
-// tokensOfMembers finds the tokens of the members with these names. A name alone proves nothing,
-// because a new machine can take the name of a lost one. A machine holds only the newest token
-// that the cluster has issued for its name, in a join or in a key rotation.
-func (t *Tables) tokensOfMembers(names []string) memberTokens {
-	held := memberTokens{}
+// tokensIssuedFor returns the root tokens that the cluster has issued for a machine name. There can
+// be several: a join may use the name of a stopped member, and need not be completed.
+func (t *Tables) tokensIssuedFor(name string) (issued []*accessToken) {
 	for _, a := range t.accessTokens.list {
-		token := a.export()
-		machine := token.MachineName()
-		issuedByCluster := machine != "" && a.creator == "" // up to 0.5.0, callers could set the machine
-		if !issuedByCluster || !slices.Contains(names, machine) {
-			continue
+		if name != "" && a.issuedFor() == name {
+			issued = append(issued, a)
 		}
-		newest, contested := held[machine]
-		if !contested || a.created > newest.token.created {
-			newest.token = a
-		}
-		newest.contested = contested
-		held[machine] = newest
 	}
-	return held
+	return issued
 }
 
-// joinedWith reports whether the current member with this name has joined with invitation, which is
-// an entry of a [lineage]. A token from a key rotation records no invitation, and matches each.
-func (m memberTokens) joinedWith(name, invitation string) bool {
-	token := m[name].token
-	if token == nil || !strings.HasPrefix(invitation, tokenPrefix+kv.JoinTokenPrefix) {
-		return false
+// issuedFor returns the machine name for which the cluster has issued a, or "".
+func (a *accessToken) issuedFor() string {
+	if a.creator != "" { // up to 0.5.0, callers could set the machine
+		return ""
 	}
-	return len(token.lineage) == 0 || token.lineage[len(token.lineage)-1] == invitation
+	token := a.export()
+	return token.MachineName()
+}
+
+// completed adds what the tables show to the statement h of the member with this name. A member
+// that names no token is assumed to hold the only one for its name.
+func (t *Tables) completed(name string, h Holding) Holding {
+	issued := t.tokensIssuedFor(name)
+	if h.Token == "" && len(issued) == 1 {
+		h.Token = issued[0].id.String()
+	}
+	for _, a := range issued {
+		if a.id.String() == h.Token && len(a.lineage) > 0 {
+			h.Join = joinName(a.lineage[len(a.lineage)-1], a.name)
+		}
+	}
+	return h
+}
+
+// JoinOf identifies the join in which a member has received its first root token, or returns "".
+func (t *Tables) JoinOf(member string, h Holding) string { return t.completed(member, h).Join }
+
+// joinName identifies a join by two entries of a [lineage]: the join token, and the root token.
+func joinName(invitation, token string) string { return invitation + " > " + token }
+
+// keepIfHeld keeps the token a, which s would revoke, if a current member holds it.
+func (o *Offboarding) keepIfHeld(s *Step, a *accessToken) {
+	name := a.issuedFor()
+	held, isMember := o.held[name]
+	if !isMember || name == "" {
+		return
+	}
+	s.members = append(s.members, name)
+	switch held.Token {
+	case a.id.String():
+		s.Action = KeepCredential
+		s.Reason = "the current member " + name + " needs it"
+	case "":
+		s.doubt = "the member " + name + " has not said which of the tokens for its name it holds"
+	}
+}
+
+// keepIfCreatedOnMember keeps a credential that was created with the token of a current member.
+// Whoever has invited the member does not own its credentials. l is three entries of a lineage.
+func (o *Offboarding) keepIfCreatedOnMember(s *Step, l lineage) {
+	invitation, token := l[0], l[2]
+	name, isMachine := strings.CutPrefix(l[1], machinePrefix)
+	held, isMember := o.held[name]
+	if !isMachine || !isMember || !strings.HasPrefix(invitation, tokenPrefix+kv.JoinTokenPrefix) {
+		return
+	}
+	s.members = append(s.members, name)
+	switch held.Join {
+	case joinName(invitation, token):
+		s.Action = KeepCredential
+		s.Reason = "from the current member " + name + ", which it has invited"
+	case "":
+		s.doubt = "it comes from the member " + name + ", or from another machine with this name"
+	}
+}
+
+// Undecided reports whether s would end a credential that may belong to a current member. Such a
+// step must not be executed.
+func (s *Step) Undecided() bool { return s.Ends() && s.doubt != "" }
+
+// MembersToAsk returns the names of the members whose [Holding] can change a plan.
+func MembersToAsk(steps []Step) (names []string) {
+	for i := range steps {
+		names = append(names, steps[i].members...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

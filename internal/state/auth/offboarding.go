@@ -36,6 +36,9 @@ type Step struct {
 	// EndsCaller is true if this step deletes the login rule that the caller has logged in with. The caller would be logged out before
 	// finishing the remaining steps.
 	EndsCaller bool
+
+	members []string // see [MembersToAsk]
+	doubt   string   // see [Step.Undecided]
 }
 
 // Offboarding is a request to end the access of a person or machine. Names in it can have a prefix, as in "user:alice". A plain "alice"
@@ -47,6 +50,8 @@ type Offboarding struct {
 	Keep []string
 	// Members are the names of the current members.
 	Members []string
+	// Holdings contains the responses of the [MembersToAsk], by name.
+	Holdings map[string]Holding
 	// Caller is the client that has requested the offboarding. The credential that it uses for this request is never revoked, even if a
 	// person offboards themselves.
 	Caller Subject
@@ -69,7 +74,7 @@ type Offboarding struct {
 	// redirected contains the recently changed JWT issuers and their login rules. An attacker may have changed these issuers to log in
 	// with forged JWTs.
 	redirected map[string]bool
-	held       memberTokens
+	held       map[string]Holding // has an entry for each current member
 }
 
 // lineageEntries returns the full credential names that a short name or a token ID can stand for. For example, "alice" gives
@@ -100,17 +105,14 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	o.redirected = t.redirected(o.Changed)
 	o.old = t.oldCredentials(o.Changed)
 	o.kept = t.keptCredentials(&o)
-	o.held = t.tokensOfMembers(o.Members)
+	o.held = map[string]Holding{}
+	for _, name := range o.Members {
+		o.held[name] = t.completed(name, o.Holdings[name])
+	}
 	for _, a := range t.accessTokens.list {
-		token := a.export()
 		s := o.step(who, tokenLineage(a, find, 0), Step{Action: RevokeToken, Token: a.id, Root: a.grants.root})
-		machine := token.MachineName()
-		if s.Action == RevokeToken && o.held[machine].token == a {
-			s.Action = KeepCredential
-			s.Reason = "the current member " + machine + " needs it"
-			if o.held[machine].contested {
-				s.Reason += "; unverified: it is the newest of several tokens for this name"
-			}
+		if s.Ends() {
+			o.keepIfHeld(&s, a)
 		}
 		steps = append(steps, s)
 	}
@@ -139,6 +141,9 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	ownRules := o.Caller.ruleNames()
 	for i := range steps {
 		s := &steps[i]
+		if s.Undecided() {
+			s.Reason += "; undecided, so the request will skip it and fail: " + s.doubt
+		}
 		if s.Ends() && slices.Contains(ownRules, s.Credential) {
 			s.EndsCaller = true
 			s.Reason += "; your login uses it, so the request needs another credential"
@@ -227,17 +232,10 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 		s.Reason = "from " + strings.Join(l[i:len(l)-1], " > ")
 		for k := i + 1; k < len(l)-1; k++ {
 			later := l[k]
-			machine, isMachine := strings.CutPrefix(later, machinePrefix)
-			createdOnMachine := isMachine && k+1 < len(l)-1 // l[k+1] is the machine's own token
+			if k+1 < len(l)-1 { // otherwise, the credential could be the machine's own token
+				o.keepIfCreatedOnMember(&s, l[k-1:k+2])
+			}
 			switch {
-			case createdOnMachine && o.held.joinedWith(machine, l[k-1]):
-				// Keep the credential, because it was created with the token of a current cluster member. The person being locked out
-				// added that member to the cluster, but does not own its credentials.
-				s.Action = KeepCredential
-				s.Reason = "from the current member " + machine + ", which it has invited"
-				if len(o.held[machine].token.lineage) == 0 {
-					s.Reason += "; unverified: it may come from an earlier machine with this name"
-				}
 			case o.kept[later]:
 				s.Action = KeepCredential
 				s.Reason = "from " + later + ", which remains"

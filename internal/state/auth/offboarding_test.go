@@ -39,16 +39,22 @@ func TestOldCreatorKeepsNothingOfAChangedIssuer(t *testing.T) {
 }
 
 // endedBy returns the credentials that the offboarding of who ends, if n2 and n3 are members.
-func endedBy(t *testing.T, tables *Tables, who string) string {
+// A question mark follows those that are undecided.
+func endedBy(t *testing.T, tables *Tables, who string, holdings map[string]Holding) string {
 	t.Helper()
-	steps, err := tables.PlanOffboarding(Offboarding{Who: who, Members: []string{"n2", "n3"}, Logins: NewLoginTokens().External})
+	steps, err := tables.PlanOffboarding(Offboarding{
+		Who: who, Members: []string{"n2", "n3"}, Holdings: holdings, Logins: NewLoginTokens().External,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var names []string
 	for _, s := range steps {
-		if s.Ends() {
-			names = append(names, strings.TrimPrefix(s.Credential, tokenPrefix))
+		switch name := strings.TrimPrefix(s.Credential, tokenPrefix); {
+		case s.Undecided():
+			names = append(names, name+"?")
+		case s.Ends():
+			names = append(names, name)
 		}
 	}
 	return strings.Join(names, " ")
@@ -73,21 +79,30 @@ func TestOffboardingKeepsOnlyTokensThatMembersHold(t *testing.T) {
 		})
 		tables.findAccessToken(id).lineage = strings.Fields(c.lineage)
 	}
-	steps, _ := tables.PlanOffboarding(Offboarding{Who: "ann", Members: []string{"n2", "n3"}, Logins: NewLoginTokens().External})
-	for _, s := range steps {
-		want := s.Credential == "token:successor" || s.Credential == "token:of-first"
-		if strings.Contains(s.Reason, "unverified") != want {
-			t.Errorf("%s has the reason %q; want it marked as unverified: %t", s.Credential, s.Reason, want)
-		}
-	}
-	for who, want := range map[string]string{
-		"ann": "first lost of-lost", "dave": "labelled of-labelled", "machine:n3": "lost of-lost of-successor",
-		"token:lost": "lost of-lost", "token:rotated": "",
-	} {
-		if got := endedBy(t, tables, who); got != want {
+	first, lost, successor := Holding{Token: tokenID(1).String()}, Holding{Token: tokenID(4).String()}, Holding{Token: tokenID(6).String()}
+	rotated := Holding{Token: tokenID(3).String(), Join: tables.JoinOf("n2", first)}
+	check := func(who string, n2, n3 Holding, want string) {
+		t.Helper()
+		if got := endedBy(t, tables, who, map[string]Holding{"n2": n2, "n3": n3}); got != want {
 			t.Errorf("the offboarding of %s ends %q, want %q", who, got, want)
 		}
 	}
+	check("ann", rotated, successor, "first lost of-lost")
+	check("dave", rotated, successor, "labelled of-labelled")
+	check("machine:n3", rotated, successor, "lost of-lost of-successor")
+	check("token:lost", rotated, successor, "lost of-lost")
+	check("token:rotated", rotated, successor, "")
+	check("ann", first, lost, "of-successor successor")
+	check("ann", first, Holding{}, "lost? of-lost? of-successor? successor?")
+	check("ann", Holding{Token: rotated.Token}, successor, "first lost of-first? of-lost")
+	check("ann", Holding{Token: rotated.Token, Join: "another"}, successor, "first lost of-first of-lost")
+
+	tables, err := tables.RevokeAccessToken(tokenID(4))
+	if err != nil {
+		t.Fatal(err)
+	}
+	check("ann", first, Holding{}, "of-lost")
+	check("token:successor", first, lost, "of-successor successor")
 }
 
 func TestOffboardingKeepsTheLastUsableRoot(t *testing.T) {
@@ -104,11 +119,11 @@ func TestOffboardingKeepsTheLastUsableRoot(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := endedBy(t, tables, "admin"); got != "" {
+	if got := endedBy(t, tables, "admin", nil); got != "" {
 		t.Errorf("the offboarding ends %q, although nobody else can log in as root", got)
 	}
 	tables = mustCreateToken(t, tables, kv.AccessToken{ID: tokenID(1), Roles: []string{kv.RootName}})
-	if got := endedBy(t, tables, "admin"); got != "user:admin" {
+	if got := endedBy(t, tables, "admin", nil); got != "user:admin" {
 		t.Errorf("with a root token, the offboarding ends %q, want user:admin", got)
 	}
 }
