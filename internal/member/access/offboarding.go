@@ -70,8 +70,8 @@ func checkDecided(undecided []string) error {
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
 		"the lockout is incomplete: these credentials remain valid, because they may belong to a current member: %q; "+
 			"all other steps are done", undecided),
-		"start the member if it is down, and repeat the request; otherwise end each of them yourself, for example with "+
-			"'concord token revoke', or name it as a credential to keep; 'concord cluster rotate-keys --now' replaces the tokens of all machines")
+		"start the member if it is down, and repeat the request; otherwise revoke or delete each of them yourself, "+
+			"or name it as a credential to keep; a key rotation replaces the tokens of all machines")
 }
 
 // planOffboarding returns the next steps for revoking someone's credentials. The last argument is a note for error messages, such as
