@@ -36,19 +36,19 @@ func (a *accessToken) issuedFor() string {
 	return token.MachineName()
 }
 
-// completed adds what the tables show to the statement h of the member with this name. A member
-// that names no token is assumed to hold the only one for its name.
+// completed adds what the tables show to the statement h of the member with this name. It discards
+// a statement about a token of another name, as after a copy of another machine's key files.
 func (t *Tables) completed(name string, h Holding) Holding {
-	issued := t.tokensIssuedFor(name)
-	if h.Token == "" && len(issued) == 1 {
-		h.Token = issued[0].id.String()
-	}
-	for _, a := range issued {
-		if a.id.String() == h.Token && len(a.lineage) > 0 {
+	for _, a := range t.tokensIssuedFor(name) {
+		if a.id.String() != h.Token {
+			continue
+		}
+		if len(a.lineage) > 0 {
 			h.Join = joinName(a.lineage[len(a.lineage)-1], a.name)
 		}
+		return h
 	}
-	return h
+	return Holding{}
 }
 
 // JoinOf identifies the join in which a member has received its first root token, or returns "".
@@ -70,7 +70,7 @@ func (o *Offboarding) keepIfHeld(s *Step, a *accessToken) {
 		s.Action = KeepCredential
 		s.Reason = "the current member " + name + " needs it"
 	case "":
-		s.doubt = "the member " + name + " has not said which of the tokens for its name it holds"
+		s.doubt = "the member " + name + " has not said whether it holds this token"
 	}
 }
 

@@ -101,8 +101,8 @@ func TestOffboardingKeepsOnlyTokensThatMembersHold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	check("ann", first, Holding{}, "of-lost")
-	check("token:successor", first, lost, "of-successor successor")
+	check("ann", first, Holding{}, "of-lost? of-successor? successor?") // a single token proves nothing
+	check("token:successor", first, first, "of-successor successor?")
 }
 
 func TestOffboardingKeepsTheLastUsableRoot(t *testing.T) {
