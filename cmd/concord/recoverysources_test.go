@@ -36,6 +36,12 @@ func TestRecoveryNamesNewerBackups(t *testing.T) {
 
 	branch := backup.ClusterOf(data).String() + ".0"
 	n1.start(n1.initArgs()).await("Started n1")
+	for range 20 { // the log becomes longer than that of the backups
+		n1.root(0, "", "put", "later", "1")
+	}
+	n1.process.Kill()
+	s.run(0, "cannot compare .* another history", "", "cluster", "recover", data)
+	n1.start(n1.initArgs()).await("Started n1")
 	n1.root(0, "warning: the backups "+branch+" have changes", "backup", "schedule", "--confirm")
 	s.until("early", "backup", "dump", backups)
 	s.until("--cluster-id "+branch, "doctor", "--profile", n1.home)

@@ -54,9 +54,11 @@ func previousBranch(ctx context.Context, store destination.Store, s *series.Seri
 	return branches.Get(s.Branch - 1)
 }
 
-// isCopy reports whether s began while the cluster still wrote the previous branch.
+// isCopy reports whether s began while the cluster still wrote the previous branch. As in
+// [series.Branches.At], a branch that has outlived the other one is no longer in doubt.
 func isCopy(ctx context.Context, store destination.Store, s *series.Series) bool {
-	return s.Overlaps(previousBranch(ctx, store, s))
+	previous := previousBranch(ctx, store, s)
+	return s.Overlaps(previous) && s.Newest().To.Sub(previous.Newest().To) < series.MaxSilence
 }
 
 // reportNewer shows in the status that the cluster lacks the last changes of s, unless they are

@@ -63,3 +63,19 @@ func TestNewerBackupsAreReportedForOneDay(t *testing.T) {
 		}
 	})
 }
+
+func TestBranchThatOutlivesTheOtherIsNoCopy(t *testing.T) {
+	withUploads(t, func(t *testing.T, f *fixture) {
+		f.stop[0]()
+		first := f.series()
+		store := f.store
+		for lasted, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
+			start, end := first.Fulls[0], first.Fulls[0]
+			start.To, end.To = start.To.Add(-time.Second), first.Newest().To.Add(lasted)
+			second := &series.Series{Cluster: first.Cluster, Branch: 1, Fulls: []series.Object{start, end}}
+			if got := isCopy(t.Context(), store, second); got != want {
+				t.Errorf("%v after the end of the first branch: got %v, want %v", lasted, got, want)
+			}
+		}
+	})
+}

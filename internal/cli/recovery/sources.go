@@ -63,7 +63,7 @@ func CompareBackups(ctx context.Context, dir string, data *backup.Salvaged, s *s
 	// After an earlier recovery or rollback, the member has writes that the backups lack, even if
 	// its position is lower.
 	wroteLater := data.Term > b.End.Term || data.LastWrite.Sub(b.End.To) > series.MaxSilence
-	if ahead && (stored.Paused || wroteLater) {
+	if stored.Paused || ahead && wroteLater {
 		b.Err = fmt.Errorf("the backups belong to another history, which ends at %s", backupsource.FormatTime(b.End.To))
 		return b
 	}
