@@ -47,8 +47,9 @@ func (r *record) hasPrefix(key string) bool {
 
 // set records e as the entry of a key with the current prefix.
 func (r *record) set(key string, e applyrecord.Entry) {
-	e.Key, e.PrefixBytes = []byte(key), new(len(r.prefix))
-	e.OtherPrefixes = r.otherPrefixes(key)
+	sizes := append(r.otherPrefixes(key), len(r.prefix))
+	slices.Sort(sizes) // so that alternating runs of two prefixes leave the record unchanged
+	e.Key, e.PrefixBytes, e.OtherPrefixes = []byte(key), &sizes[0], sizes[1:]
 	r.keys[key] = e
 }
 
@@ -57,7 +58,7 @@ func (r *record) otherPrefixes(key string) []int {
 	e := r.keys[key]
 	sizes := slices.Clone(e.OtherPrefixes)
 	if e.PrefixBytes != nil && !e.Released {
-		sizes = append(sizes, *e.PrefixBytes)
+		sizes = slices.Insert(sizes, 0, *e.PrefixBytes)
 	}
 	return slices.DeleteFunc(sizes, func(size int) bool { return size == len(r.prefix) })
 }
