@@ -167,3 +167,18 @@ func TestStatusWaitsForTheEndOfTheStream(t *testing.T) {
 		}
 	})
 }
+
+func TestGatewayNoticesThatAWaiterHasLeft(t *testing.T) {
+	serveVirtually(t, func(t *testing.T, p *memberServer) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for range 2 {
+			p.exchange(ctx, http.MethodPost, "/v3/lock/lock", strings.NewReader(`{"name":"YQ=="}`+strings.Repeat(" ", 9000)))
+		}
+		time.Sleep(time.Second)
+		keys, err := pb.NewKVClient(p.conn).Range(t.Context(), &pb.RangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")})
+		if keys.GetCount() != 1 {
+			t.Errorf("the lock has %d keys, want only that of its holder: %v", keys.GetCount(), err)
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -132,6 +133,7 @@ func TestProxies(t *testing.T) {
 			s.useGRPC(t, addr)
 			s.useHTTP(t, "https://"+addr, false)
 			s.useHTTP(t, "https://"+addr, true)
+			s.abandonLock(t, addr, name)
 			for _, args := range [][]string{{"put", "a", "1"}, {"get", "a"}, {"cluster", "status"}} {
 				if out, err := s.client(addr, args...); err != nil {
 					t.Errorf("%v: %v: %s", args, err, out)
@@ -200,4 +202,26 @@ func (s *site) useHTTP(t *testing.T, base string, http2 bool) {
 		t.Errorf("the key has the value %.200q: %v", got, err)
 	}
 	s.request(t, http2, http.MethodDelete, base+"/v1/keys/"+key, "")
+}
+
+func (s *site) abandonLock(t *testing.T, addr, name string) {
+	path := "/v1/locks/" + name + "?ttl=1h&wait=1h"
+	awaitKeys := func(want int64) {
+		keys := pb.NewKVClient(s.dial(t, s.member))
+		cluster.Until(t, "the keys of the lock", func(ctx context.Context) error {
+			got, err := keys.Range(ctx, &pb.RangeRequest{Key: []byte(name + "/"), RangeEnd: []byte(name + "0")})
+			if got.GetCount() != want {
+				return fmt.Errorf("%d keys, want %d: %w", got.GetCount(), want, err)
+			}
+			return nil
+		})
+	}
+	s.request(t, false, http.MethodPost, "https://"+addr+path, "")
+	waiter, err := tls.Dial("tcp", addr, s.trust)
+	must(t, err)
+	_, err = fmt.Fprintf(waiter, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n", path)
+	must(t, err)
+	awaitKeys(2)
+	must(t, waiter.Close())
+	awaitKeys(1)
 }

@@ -38,7 +38,7 @@ func (g *Gateway) serveBidirectional(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	g.serveMux(w, r)
+	g.serveMux(w, r, manyMessages)
 }
 
 // serveFullDuplex responds to each message as it arrives, and closes the connection at the end.
@@ -51,7 +51,7 @@ func (g *Gateway) serveFullDuplex(w http.ResponseWriter, r *http.Request) {
 	release := g.limits.LimitStreamBody(r, func() { _ = control.SetReadDeadline(time.Unix(1, 0)) })
 	defer release()
 
-	g.serveMux(w, r)
+	g.serveMux(w, r, manyMessages)
 	_ = control.Flush()
 
 	// Close waits for a read in progress, and makes later ones fail. If it were left to net/http,

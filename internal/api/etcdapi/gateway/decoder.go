@@ -22,12 +22,19 @@ import (
 	"github.com/concord-kv/concord/internal/text/strictjson"
 )
 
+type bodyKind int
+
+const (
+	manyMessages bodyKind = iota
+	oneMessage
+)
+
 // serveMux passes r to grpc-gateway, with a body that decodes its messages within the limits.
-func (g *Gateway) serveMux(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) serveMux(w http.ResponseWriter, r *http.Request, kind bodyKind) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	defer cancel(nil)
 	limited := r.WithContext(ctx)
-	limited.Body = &messageBody{ReadCloser: r.Body, gateway: g, request: limited, cancel: cancel}
+	limited.Body = &messageBody{ReadCloser: r.Body, gateway: g, request: limited, kind: kind, cancel: cancel}
 	g.mux.ServeHTTP(w, limited)
 }
 
@@ -49,6 +56,7 @@ type messageBody struct {
 	io.ReadCloser
 	gateway *Gateway
 	request *http.Request
+	kind    bodyKind
 	cancel  context.CancelCauseFunc
 
 	ahead []byte // was read together with the previous message
@@ -74,7 +82,9 @@ func (b *messageBody) decode(m proto.Message, types extension.JSONTypes) error {
 		return b.refuse(err)
 	}
 	_, keepsElements := m.(*pb.TxnRequest)
-	if keepsElements { // grpc-gateway would wait for the end of the body, and hold the memory
+	// net/http notices a disconnect only after the end of the body. For a transaction, grpc-gateway
+	// would also wait for that end while it holds the memory.
+	if b.kind == oneMessage || keepsElements {
 		if _, err := io.Copy(io.Discard, b); err != nil {
 			return err
 		}

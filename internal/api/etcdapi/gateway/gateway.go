@@ -230,7 +230,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.refuse(w, r, wire.ToStatus(err))
 		return
 	}
-	g.serveMux(w, r)
+	g.serveMux(w, r, oneMessage)
 }
 
 // refuse responds with a gRPC status to a request whose body was not read to its end.

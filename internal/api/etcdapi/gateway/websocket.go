@@ -82,7 +82,7 @@ func (g *Gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 		_ = messages.Close()
 	})
 	answer := &lineWriter{send: func(line []byte) error { return websocket.Message.Send(ws, string(line)) }, header: http.Header{}}
-	g.serveMux(answer, request)
+	g.serveMux(answer, request, manyMessages)
 	_ = answer.close() // the client may have closed the connection
 	_ = body.Close()
 }
