@@ -96,7 +96,7 @@ restore_cluster() {
 	for i in 1 "${@:2}"; do mv "n$i/member/data" "n$i/old"; done
 	rm n1.log && launch 1 init n1/member --start --cluster test --restore "$PWD/$1"
 	await grep Ctrl-C n1.log
-	token=$(grep -m 1 -o 'sk_concord_join_\S*' n1.log)
+	token=$(on 1 "$CONCORD" cluster invite --machines 2 --profile "$PWD/n1/member" | grep -o 'sk_concord_join_\S*')
 	for i in "${@:2}"; do launch "$i" join "$token" --dir "n$i/member"; done
 	await c login --refresh --yes
 	await prints '^3 of 3' c cluster status

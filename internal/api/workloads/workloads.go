@@ -33,7 +33,8 @@ func Examine(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
 	queues, err := coord.ListQueues(ctx, s, "")
 	for _, q := range queues {
 		if q.Dead > 0 {
-			add("queue", q.Name, q.Name+"/", "'concord queue ls' with its name shows the reasons, and 'concord queue retry' repeats the jobs",
+			add("queue", q.Name, q.Name+"/",
+				"with its name, 'concord queue ls' shows the reasons, and 'concord queue retry --all' repeats the jobs",
 				"jobs of the queue %q have failed for good: %d dead, %d waiting", q.Name, q.Dead, q.Waiting)
 		}
 	}
