@@ -181,6 +181,10 @@ func (o *Overview) dataFindings() (all findings) {
 			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "start the voters that are down; if the alarm remains, restore a backup, "+
 				"or stop all members and run 'concord cluster recover' for the one whose data you trust",
 				"alarm %v was raised for %s: no majority of the voters has the same data", a.Type, subject)
+		} else if a.Type == AlarmNoSpace {
+			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "the data has reached the storage quota: raise the quota, "+
+				"or delete keys and compact the history; then clear the alarm with 'concord alarm clear'",
+				"alarm %v was raised for %s", a.Type, subject)
 		} else if a.Type != AlarmDataMismatch {
 			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "remove the cause, then clear the alarm with 'concord alarm clear'",
 				"alarm %v was raised for %s", a.Type, subject)

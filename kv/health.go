@@ -173,7 +173,7 @@ func repairAdvice(failed []*MemberOverview) string {
 	case m.Failure != "":
 		return "remove the cause of the failure of " + m.Label() + "; its log names the next step"
 	case strings.Contains(m.Fault, "link"):
-		return "check the firewall and the MTU between the leader and " + m.Label()
+		return "check the network interfaces, the bandwidth, the firewall and the MTU between the leader and " + m.Label()
 	case m.Up():
 		return fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
 	}

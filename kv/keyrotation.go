@@ -87,8 +87,9 @@ func (o *Overview) keyFindings() (all findings) {
 		m := &o.Members[i]
 		if m.OtherSecret {
 			all.add("other_secret", m.Label(),
-				"if one has missed a replacement of the keys, stop it, and run 'concord join' on its machine with a new token",
-				"%s and %s have different cluster secrets", o.label(o.Asked), m.Label())
+				"compare their settings cluster and secret-file; if one has missed a replacement of the keys, stop it, "+
+					"and run 'concord join' on its machine with a new token",
+				"%s and %s have different cluster secrets or cluster names", o.label(o.Asked), m.Label())
 		}
 		if m.Report == nil || m.Report.KeyIDs == nil {
 			continue

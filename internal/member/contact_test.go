@@ -280,7 +280,7 @@ func TestCutOffMemberReportsToleranceOfLeader(t *testing.T) {
 		}
 		eventually(t, func() error {
 			o := overviewOf(t, f.nodes[2])
-			const want = "2 of 3 voters, survives 0 failures: n3 has a link to the leader that loses large packets or works in one direction"
+			const want = "2 of 3 voters, survives 0 failures: n3 has a link to the leader that is slow, loses packets or works in one direction"
 			if got := o.Health().Summary; got != want {
 				return fmt.Errorf("summary %q, want %q", got, want)
 			}

@@ -60,8 +60,8 @@ type (
 		Committed *wal.Position `json:"committed,omitempty"`
 		// Recovery is the ID of the last disaster recovery of the member's cluster, or 0 if there was none.
 		Recovery uint64 `json:"recovery,string"`
-		// Addrs identifies the sender by its peer addresses. It is set only if the sender cannot read its cluster ID and member ID from
-		// disk. Both IDs in the request are then 0.
+		// Addrs identifies the sender by its peer addresses. It is set only if the sender cannot
+		// start. Both IDs in the request are then 0.
 		Addrs []string `json:"addrs,omitempty"`
 	}
 	failureResponse struct {
@@ -109,15 +109,17 @@ func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	return false
 }
 
-// announceFailedStart tells another member why this member cannot start, so that the cluster status shows the cause. Use it if this
-// member cannot read its own ID.
+// announceFailedStart tells another member why this member cannot start, so that the cluster status
+// shows the cause. The member identifies itself by its addresses, because its ID may be unreadable.
 func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peerHandler) {
 	if !n.cfg.hasPeers() {
 		return
 	}
-	// Connect with a random member ID. This is safe, because this process takes no part in Raft.
-	if err := n.startTransport(memberfile.File{ID: membership.RandomID()}, peers); err != nil {
-		return
+	if n.transport == nil {
+		// A random member ID is safe, because this process takes no part in Raft.
+		if err := n.startTransport(memberfile.File{ID: membership.RandomID()}, peers); err != nil {
+			return
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, announceWait*n.cfg.ElectionTimeout)
 	defer cancel()

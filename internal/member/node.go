@@ -180,6 +180,10 @@ func (n *Node) runLoops(loops ...func(context.Context) error) {
 	}
 	go func() {
 		group.Wait()
+		// The others believe a failure only after Raft has stopped. runReplica reports lost entries.
+		if err := n.closing.failed; kv.CodeOf(err) == kv.DataLoss && !errors.Is(err, ErrLostEntries) {
+			n.announceFailure(context.WithoutCancel(ctx), err)
+		}
 		if n.stopTransport != nil {
 			n.stopTransport() // so that the other members notice the end immediately
 		}

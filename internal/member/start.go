@@ -81,8 +81,10 @@ func (s *startup) decideAndAct(ctx context.Context) error {
 	}
 	switch d.Action {
 	case start.Refuse:
-		if d.State == start.LostIdentity && s.facts.Answer == start.NotAsked { // otherwise askOthers has reported the cause
-			s.node.announceFailedStart(ctx, s.cause(d.State), s.peers)
+		cause := s.cause(d.State)
+		isDamaged := d.State == start.LostIdentity || kv.CodeOf(cause) == kv.DataLoss
+		if isDamaged && s.facts.Answer == start.NotAsked { // otherwise askOthers has reported the cause
+			s.node.announceFailedStart(ctx, cause, s.peers)
 		}
 		return s.refusal(d.State)
 	case start.Discard:

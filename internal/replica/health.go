@@ -30,7 +30,7 @@ var faultTexts = [...]string{
 	FaultQuarantined: "is quarantined",
 	FaultApply:       "does not apply the log in time",
 	FaultSilent:      "does not respond to the leader",
-	FaultLink:        "has a link to the leader that loses large packets or works in one direction",
+	FaultLink:        "has a link to the leader that is slow, loses packets or works in one direction",
 	FaultLog:         "does not acknowledge the log of the leader",
 	FaultMemory:      "has reached its memory limit",
 }

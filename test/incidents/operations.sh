@@ -119,3 +119,25 @@ incident_installed_replaced_machine() {
 	restore_cluster old.backup 2 4
 	on 4 "$CONCORD" cluster status --profile "$PWD/n4/member" -o value >found
 }
+incident_deleted_directory() {
+	rm -r n3/data
+	finds 'n3.*data directory was deleted' 'move it back'
+	wait "${pids[3]}" || true
+	finds 'n3 .*start this member again' 'log names the next step'
+	start 3 && recovers
+}
+incident_damaged_log() {
+	stop 3 KILL && truncate -s 300 n3/data/wal/*.wal && start 3 --no-heal
+	finds 'n3 .*is damaged' 'log names the next step'
+	wait "${pids[3]}" || true
+	tail -n 3 n3.log | grep -e --rejoin
+	start 3 --rejoin && recovers
+}
+incident_loopback_client() {
+	restart 3 --client-addr 127.0.0.1:2379
+	expect 'n3 advertises the client address' 'a client address of its network' restart 3
+}
+incident_other_name() {
+	restart 3 --cluster other
+	expect 'n3 have different .*cluster names' 'compare their settings' restart 3
+}

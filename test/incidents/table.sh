@@ -51,7 +51,7 @@ incident_open_files() {
 	prlimit --pid "${pids[3]}" --nofile=8:
 	later='n3.* too many open files' expect n3 'open files' prlimit --pid "${pids[3]}" --nofile=1024:
 }
-incident_small_mtu() { drop 3 meta length gt 1200 && expect 'n3.*(large packets|nothing answers)' MTU unblock 3; }
+incident_small_mtu() { drop 3 meta length gt 1200 && expect 'n3.*(loses packets|nothing answers)' MTU unblock 3; }
 incident_full_disk() { cp /dev/zero n2/other || expect 'n2.*(is full|no space)' 'free.* space' rm n2/other; }
 incident_nearly_full_disk() {
 	fallocate -l $(($(df -B1 --output=avail n2 | tail -n 1) - 38000000)) n2/other

@@ -49,7 +49,7 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 				group.Go(func() { found[i] = p.ofAbsent(ctx, m) })
 			case due:
 				group.Go(func() {
-					found[i] = append(p.ofPresent(ctx, m, "client", m.ClientAddrs...), p.ofPresent(ctx, m, "gossip", d.host.GossipAddr(m.ID))...)
+					found[i] = append(p.ofClientPort(ctx, m, members), p.ofPresent(ctx, m, "gossip", d.host.GossipAddr(m.ID))...)
 				})
 			}
 		}
@@ -64,7 +64,7 @@ var errUntested = errors.New("the port cannot be tested")
 func connect(ctx context.Context, addrs []string) error {
 	failure := errUntested
 	for _, addr := range addrs {
-		addr = strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://")
+		addr = withoutScheme(addr)
 		if addr == "" || strings.HasPrefix(addr, "unix:") || strings.Contains(addr, "/") {
 			continue
 		}
@@ -96,6 +96,35 @@ func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs .
 		return p.closed(m, port, err)
 	}
 	return nil
+}
+
+// ofClientPort tests the client port of a connected member. The loopback address of another machine
+// cannot be tested. It is taken as intended unless other voters serve the network.
+func (p *ports) ofClientPort(ctx context.Context, m kv.Member, members []kv.Member) []kv.Finding {
+	if !onlyLoopback(m.ClientAddrs) || onlyLoopback(m.PeerAddrs) {
+		return p.ofPresent(ctx, m, "client", m.ClientAddrs...)
+	}
+	servesNetwork := func(other kv.Member) bool { return !other.Learner && slices.ContainsFunc(other.ClientAddrs, isRemote) }
+	if m.Learner || !slices.ContainsFunc(members, servesNetwork) {
+		return nil
+	}
+	return []kv.Finding{kv.NewFinding("client_port", m.Name,
+		fmt.Sprintf("%s advertises the client address %s, which other machines cannot reach", m.Name, m.ClientAddrs[0]),
+		"restart it with a client address of its network")}
+}
+
+func onlyLoopback(addrs []string) bool {
+	return len(addrs) > 0 && !slices.ContainsFunc(addrs, isRemote)
+}
+
+// isRemote reports whether addr is a TCP address that another machine could connect to.
+func isRemote(addr string) bool {
+	host, _, err := net.SplitHostPort(withoutScheme(addr))
+	return err == nil && host != "unix" && host != "localhost" && !net.ParseIP(host).IsLoopback()
+}
+
+func withoutScheme(addr string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://")
 }
 
 // isClosedPort reports whether a result of connect shows a port that accepts no connection.
