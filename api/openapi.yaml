@@ -2152,7 +2152,7 @@ components:
         committed_index: {type: integer, format: int64}
         applied_index: {type: integer, format: int64}
         revision: {type: integer, format: int64}
-        hash: {type: string, description: The state hash at the applied index. It is equal on all members at the same index.}
+        hash: {type: string, description: 'The state hash at the applied index. It is equal on all members at the same index. 0 without the role root or concord:backup.'}
         version: {type: string}
         cluster_level: {type: integer, description: The feature level that the cluster uses; 0 if the member is too old to report it.}
         up_ms: {type: integer, format: int64}
@@ -2487,6 +2487,7 @@ components:
         keep_forever: {type: boolean, description: Whether no backup is ever deleted.}
         paused: {type: boolean, description: Whether the schedule waits for a confirmation after a restore or a recovery.}
         members: {type: array, items: {$ref: '#/components/schemas/BackupMember'}}
+        warnings: {type: array, items: {type: string}, description: One text for each branch of backups with changes that the cluster lacks.}
     BackupMember:
       type: object
       required: [name, test]
@@ -2550,7 +2551,7 @@ components:
         permissions: {type: array, items: {$ref: '#/components/schemas/Permission'}, description: Additional permissions.}
         ttl_ms: {type: integer, format: int64, description: The lifetime; 0 means that it does not expire.}
         sha256: {type: string, description: 'SHA-256 of the secret, 64 hexadecimal digits. A secret consists of "sk_concord_", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret.'}
-        machine: {type: string, description: The machine whose root token this is. Requires the role root and no ttl_ms.}
+        machine: {type: string, description: 'Must be missing: only the cluster creates the root token of a machine.'}
     CreatedToken:
       type: object
       required: [token, revision, time_ms]

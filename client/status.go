@@ -108,7 +108,8 @@ type MemberInfo = wire.Member
 //   - Committed uint64
 //   - Applied uint64
 //   - Revision int64
-//   - Hash string: The state hash at the applied index. It is equal on all members at the same index.
+//   - Hash string: The state hash at the applied index. It is equal on all members at the same index. 0 without the role root or
+//     concord:backup.
 //   - Version string
 //   - ClusterLevel uint32: The feature level that the cluster uses; 0 if the member is too old to report it.
 //   - Up int64: In milliseconds.
