@@ -50,7 +50,7 @@ type builder struct {
 // newBuilder creates a new segment file, and returns its builder. prev identifies the record that precedes the first record of the
 // segment.
 func (j *Journal) newBuilder(id uint64, series machine.Series, prev machine.Mark) (*builder, error) {
-	if err := j.fs.MkdirAll(j.dir); err != nil {
+	if err := j.makeDir(); err != nil {
 		return nil, err
 	}
 	name := segmentName(series, id, j.lastNumber.Add(1))

@@ -242,7 +242,7 @@ func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g
 }
 
 func (j *Journal) download(ctx context.Context, p Peer, f File, name string) error {
-	if err := j.fs.MkdirAll(j.dir); err != nil {
+	if err := j.makeDir(); err != nil {
 		return err
 	}
 	out, err := j.fs.OpenFile(j.path(name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC)

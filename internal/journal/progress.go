@@ -52,7 +52,7 @@ func (j *Journal) saveProgress() error {
 
 // saveFile replaces a small file. It syncs the content before the rename, so that a crash leaves the old or the new content.
 func (j *Journal) saveFile(name string, data []byte) error {
-	if err := j.fs.MkdirAll(j.dir); err != nil {
+	if err := j.makeDir(); err != nil {
 		return err
 	}
 	temp := j.path(name + tempSuffix)

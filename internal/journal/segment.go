@@ -93,6 +93,15 @@ type block struct {
 
 func (j *Journal) path(name string) string { return filepath.Join(j.dir, name) }
 
+// makeDir creates the directory of the journal, but not a deleted data directory around it. The
+// next start would take a journal without a member for the files of another program.
+func (j *Journal) makeDir() error {
+	if _, err := j.fs.ReadDir(filepath.Dir(j.dir)); err != nil {
+		return err
+	}
+	return j.fs.MkdirAll(j.dir)
+}
+
 func (j *Journal) openReader(s *segment) (*reader, error) {
 	f, err := j.fs.OpenFile(j.path(s.name), os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
