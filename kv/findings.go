@@ -117,6 +117,9 @@ func (m *MemberOverview) Findings() []Finding {
 	case r == nil && strings.Contains(m.Err, "x509: certificate has expired"):
 		all.add("certificate_expired", name, "replace the peer certificate of "+name+" or its authority, unless a clock is wrong",
 			"new connections to %s fail: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
+	case r == nil && strings.Contains(m.Err, "same peer TLS settings"):
+		all.add("other_secret", name, "use the same peer TLS settings on all members",
+			"%s has its own peer certificate, but another member derives its certificate from the cluster secret", name)
 	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && strings.Contains(m.Err, "is starting")):
 		all.add("no_report", name, "check its load, its open files, its link for lost packets, and that its peer port accepts new connections",
 			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))

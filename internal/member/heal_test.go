@@ -315,3 +315,15 @@ func emptyAndStop(t *testing.T, kind string) {
 		checkValue(t, c.nodes[0], "k", "1")
 	})
 }
+
+func TestDamagedMemberWithoutHealingTellsWhy(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, fastElections())
+		c.openAll()
+		c.put(2, "k")
+		c.close(2)
+		c.damageLog(2)
+		c.refusesStart(2, "is damaged at byte")
+		c.waitStatus(0, "is damaged at byte")
+	})
+}

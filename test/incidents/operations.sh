@@ -120,18 +120,16 @@ incident_installed_replaced_machine() {
 	on 4 "$CONCORD" cluster status --profile "$PWD/n4/member" -o value >found
 }
 incident_deleted_directory() {
-	rm -r n3/data
+	rm -r n3/data && keep c put k v
 	finds 'n3.*data directory was deleted' 'move it back'
 	wait "${pids[3]}" || true
 	finds 'n3 .*start this member again' 'log names the next step'
-	start 3 && recovers
+	touch repaired && start 3 && recovers
 }
-incident_damaged_log() {
-	stop 3 KILL && truncate -s 300 n3/data/wal/*.wal && start 3 --no-heal
-	finds 'n3 .*is damaged' 'log names the next step'
-	wait "${pids[3]}" || true
-	tail -n 3 n3.log | grep -e --rejoin
-	start 3 --rejoin && recovers
+incident_own_certificate() {
+	c tls ca && c tls server peer --host 10.0.0.3
+	restart 3 --peer-tls-ca tls/ca.pem --peer-tls-cert tls/peer.pem --peer-tls-key tls/peer.key
+	expect 'n3 has its own peer certificate' 'same peer TLS settings' restart 3
 }
 incident_loopback_client() {
 	restart 3 --client-addr 127.0.0.1:2379

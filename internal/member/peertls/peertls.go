@@ -118,6 +118,8 @@ const (
 	otherSecret = "the process at this address uses another secret or another cluster name; use the same name and secret on all members; " +
 		"a machine that has missed a replacement of the keys must join again with a new join token"
 	otherAuthority = "the certificates are signed by different authorities; use certificates of one authority on all members"
+	ownCertificate = "the process at this address has a certificate that is not derived from the secret; " +
+		"use the same peer TLS settings on all members"
 	// otherCause tells the operator to read the peer's log, because a TLS alert does not say why the peer has rejected the connection.
 	otherCause = "its log shows the reason, for example a name that it does not allow, an expired certificate or an unknown authority"
 )
@@ -130,6 +132,7 @@ var ErrOtherSecret error = &HandshakeError{Reason: otherSecret}
 func (t *TLS) explain(err error) error {
 	var header tls.RecordHeaderError
 	var unknown x509.UnknownAuthorityError
+	var invalid x509.CertificateInvalidError
 	var remote *net.OpError
 	switch {
 	case errors.As(err, &header):
@@ -137,6 +140,8 @@ func (t *TLS) explain(err error) error {
 			"the other process does not use TLS between members; use the same secret or certificates on all members (%v)", err)}
 	case errors.As(err, &unknown) && t.fromSecret:
 		return ErrOtherSecret
+	case errors.As(err, &invalid) && t.fromSecret: // derived certificates are checked at a fixed time
+		return &HandshakeError{Reason: ownCertificate}
 	case errors.As(err, &unknown):
 		return &HandshakeError{Reason: fmt.Sprintf("%s (%v)", otherAuthority, err)}
 	case errors.As(err, &remote) && remote.Op == "remote error":
