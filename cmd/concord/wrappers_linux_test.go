@@ -269,6 +269,13 @@ var restartCases = map[string]struct {
 		n.change()
 		n.wantResult(4, 1, "")
 	}},
+	"interrupted job exits with 0": {outer: "run", inner: "queue", first: "trap 'exit 0' TERM;" + idleScript, test: func(n *nesting) {
+		n.change()
+		n.awaitStart(2)
+		n.signal(syscall.SIGTERM)
+		n.wantResult(0, 2, "waiting")
+		n.awaitOutput("returns to the queue, because its program has received a stop signal; with --finish-job")
+	}},
 	"finished run is skipped": {outer: "run", inner: "lock", first: "concord lock ${CONCORD_LOCK%/*}-setup --once-per 1h -- true || exit",
 		test: func(n *nesting) {
 			n.change()

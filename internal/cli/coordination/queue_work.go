@@ -43,9 +43,9 @@ as with 'concord lock', the connection flags. 'concord put --with-lock NAME' wri
 this worker has the job.
 
 The command forwards SIGINT, SIGTERM, SIGQUIT and SIGHUP to the program, waits for it, and ends
-with its exit code. If the program has not finished its job, the job returns to the queue. With
+with its exit code. The job then returns to the queue, even if the program exits with 0. With
 --finish-job, the first SIGINT or SIGTERM is not forwarded: the worker ends after its current job.
-A systemd unit then needs KillMode=mixed, or systemd itself sends SIGTERM to the program.
+A systemd unit needs KillMode=mixed, or systemd itself sends SIGTERM to the program.
 
 Additional exit codes:
   4    the worker has lost its job while it stopped
@@ -192,8 +192,7 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 	cmd.Stdin, cmd.Env = input, append(cmd.Env, envvar.JobID+"="+j.ID, envvar.JobAttempt+"="+strconv.FormatInt(j.Attempt, 10))
 	cmd.Env = append(cmd.Env, cmdutil.NewStartID(w.name+"/"+j.ID).Variable())
 	var withheld atomic.Bool // the first signal was not forwarded
-	var signals atomic.Int32
-	o := childprocess.Options{Interrupted: w.stopping, BeforeStop: func() { signals.Add(1); w.stop() }}
+	o := childprocess.Options{Interrupted: w.stopping, BeforeStop: w.stop}
 	if w.finishJob {
 		o.Finish = func() {
 			withheld.Store(true)
@@ -217,6 +216,12 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 		return w.stopWith(status, nil)
 	case err != nil: // the next job would have the same result
 		return w.stopWith(status, err)
+	case status.StopForwarded:
+		if !output.IsBrokenPipe(w.env.Err) { // SIGPIPE would end the worker before it returns the job
+			fmt.Fprintf(w.env.Err, "%s: returns to the queue, because its program has received a stop signal; "+
+				"with --finish-job, the first SIGINT or SIGTERM lets a job finish\n", h.what)
+		}
+		return w.stopWith(status, nil)
 	case status.KeyPressed:
 		return w.stopWith(status, nil)
 	case status.Code == 0:
@@ -225,7 +230,7 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 		return w.stopWith(childprocess.Status{Code: 128 + int(syscall.SIGPIPE)}, nil)
 	}
 	stopped := status.Code == 128+int(syscall.SIGINT) || status.Code == 128+int(syscall.SIGTERM) // by a terminal or a service manager
-	finished := withheld.Load() && signals.Load() == 1 && !stopped
+	finished := withheld.Load() && !stopped
 	if w.stopping.Err() != nil && !finished {
 		return w.stopWith(status, nil)
 	}

@@ -66,6 +66,9 @@ type Status struct {
 	// KeyPressed is true if the user seems to have ended the child process with Ctrl-C or Ctrl-\. This is inferred from the exit code.
 	// While the child controls the terminal, its parent does not receive these signals.
 	KeyPressed bool
+	// StopForwarded is true if Run has forwarded SIGINT, SIGTERM, SIGQUIT or SIGHUP to the program
+	// or to the rest of its process group. The code 0 then does not show that the work is complete.
+	StopForwarded bool
 
 	keyboard syscall.Signal // SIGINT or SIGQUIT if a key of the terminal ended the program; otherwise 0
 	direct   bool           // whether only the program's process group received that signal
@@ -87,8 +90,8 @@ type Status struct {
 // needs: the program is often only a script that has started a server. The other descendants end afterwards. Run
 // reports each use of SIGKILL on the standard error of the program.
 //
-// Only on Linux does Run find descendants outside the process group. On Linux and FreeBSD, the system
-// kills the program if this process ends first, for example after kill -9.
+// Only on Linux does Run find descendants outside the process group. If this process ends first,
+// for example after kill -9, a watchdog process kills the process group; see [RunGuard].
 func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if errors.Is(cmd.Err, exec.ErrDot) {
 		cmd.Err = nil // the user's PATH contains the current directory; a shell starts the program too

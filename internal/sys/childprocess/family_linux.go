@@ -68,10 +68,11 @@ func (f *family) startTimes() map[int]string {
 }
 
 // others returns the descendants of the child process that have left its process group.
+// It omits the guards of nested commands, which end by themselves after killing their programs.
 func (f *family) others() (pids []int) {
 	members, _ := f.members()
 	for _, p := range members {
-		if p.group != f.group {
+		if p.group != f.group && !p.isActiveGuard() {
 			pids = append(pids, p.id)
 		}
 	}
@@ -156,6 +157,12 @@ func (p processInfo) hasVariable(entry string) bool {
 	}
 	environment, err := os.ReadFile("/proc/" + strconv.Itoa(p.id) + "/environ")
 	return err == nil && slices.Contains(strings.Split(string(environment), "\x00"), entry)
+}
+
+// isActiveGuard reports whether the process is a [guard] that is not suspended.
+func (p processInfo) isActiveGuard() bool {
+	args, err := os.ReadFile("/proc/" + strconv.Itoa(p.id) + "/cmdline")
+	return err == nil && !p.suspended && string(args) == strings.Join(guardArgs, "\x00")+"\x00"
 }
 
 // withDescendants returns the processes for which isRoot is true, and their descendants.

@@ -193,6 +193,29 @@ func TestNestedRun(t *testing.T) {
 	}
 }
 
+// TestKilledRunEndsUnmarkedWorker checks that kill -9 of the outermost Run ends an orphan in the
+// innermost process group, although it has replaced its environment, as the workers of nginx do.
+func TestKilledRunEndsUnmarkedWorker(t *testing.T) {
+	const inner, server = `env RUN_PROGRAM=1 EXPIRED_IF= "$RUN" `, `sh -c '(env -i sh -c "$SLEEPER" &); read x'`
+	for name, script := range map[string]string{
+		"alone":          "exec " + server,
+		"nested":         "exec " + inner + inner + server,
+		"below a script": inner + inner + server + "; true",
+	} {
+		for outer, expired := range map[string]string{"lock": t.TempDir() + "/never", "run": ""} {
+			t.Run(outer+" "+name, func(t *testing.T) {
+				r := newRunner(t, script, "EXPIRED_IF="+expired,
+					`SLEEPER=trap 'echo $$; exec sleep 1000' WINCH; echo $$; while :; do sleep 0.01; done`).start()
+				worker := r.readPID()
+				r.signal(syscall.SIGWINCH) // each Run informs its guard before it forwards a signal
+				r.readPID()
+				r.signal(syscall.SIGKILL)
+				processtest.AwaitEnd(t, worker)
+			})
+		}
+	}
+}
+
 // TestDeadlineWithoutRun checks that all descendants end at the deadline while Run is suspended.
 func TestDeadlineWithoutRun(t *testing.T) {
 	expired := t.TempDir() + "/expired"

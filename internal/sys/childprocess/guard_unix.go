@@ -23,6 +23,9 @@ import (
 //
 // The parent sends the child's process group and a deadline through a pipe. The guard kills the group when the deadline passes or the
 // pipe is closed.
+//
+// A program without a deadline has a guard too, because it can run below a lock. The guard of that
+// lock does not know the inner process group, and cannot find it after the parents have died.
 type guard struct {
 	cmd  *exec.Cmd
 	pipe int // non-blocking, so that a suspended guard cannot block Run
@@ -39,6 +42,8 @@ const (
 	// guardPrecision is the timing tolerance of the guard process, which kills the child process at a deadline. The guard may act this
 	// much too early.
 	guardPrecision = time.Millisecond
+	// unlimitedTime is the time that the guard grants to a program without a deadline.
+	unlimitedTime = 100 * 365 * 24 * time.Hour
 )
 
 // guardArgs is the command line of the watchdog process; see [guard]. It avoids the word "concord", so that 'pkill -f concord' spares

@@ -40,7 +40,7 @@ type process struct {
 	family
 	cmd      *exec.Cmd
 	terminal *terminal // nil if this process has no controlling terminal
-	guard    *guard    // nil without a deadline
+	guard    *guard    // nil if it could not start
 
 	signals  chan os.Signal
 	children chan os.Signal   // SIGCHLD
@@ -104,10 +104,10 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if o.Deadline != nil {
 		p.marker = newMarker()
 		cmd.Env = append(cmd.Environ(), p.marker)
-		p.guard = startGuard(&p.family)
-		defer p.guard.stop()
-		p.extendGuard()
 	}
+	p.guard = startGuard(&p.family)
+	defer p.guard.stop()
+	p.extendGuard()
 	p.terminal = openTerminal(p.signals)
 	defer p.terminal.close()
 	if err := p.start(); err != nil {
@@ -183,6 +183,10 @@ func (p *process) wait(ctx context.Context) {
 	for {
 		select {
 		case <-p.children:
+			// Signals go first: their sender may have signaled the program too, and caused its exit.
+			for len(p.signals) > 0 {
+				p.forward(ctx, (<-p.signals).(syscall.Signal))
+			}
 			wasRunning := !p.ended
 			p.collect(ctx)
 			if wasRunning && p.ended && p.finished(ctx) {
@@ -408,9 +412,13 @@ func (p *process) terminateGroup() {
 // extendGuard sends the current deadline to the guard, and schedules the next update well before that deadline. The guard is a helper
 // process. It kills the child process at the deadline, in case the parent process cannot.
 func (p *process) extendGuard() {
-	if p.guard != nil {
-		deadline := p.Deadline()
-		p.guard.send(p.group, deadline)
-		p.extend = time.After(max(time.Until(deadline)/4, 10*time.Millisecond))
+	if p.guard == nil {
+		return
 	}
+	deadline := time.Now().Add(unlimitedTime)
+	if p.Deadline != nil {
+		deadline = p.Deadline()
+	}
+	p.guard.send(p.group, deadline)
+	p.extend = time.After(max(time.Until(deadline)/4, 10*time.Millisecond))
 }

@@ -80,6 +80,9 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 			p.forwardEnd(s)
 			return
 		}
+		if s == syscall.SIGHUP {
+			p.status.StopForwarded = true
+		}
 		p.sent[s] = true
 		// Signal only the child. A server may handle SIGHUP or SIGUSR1, while the same signal would kill its worker processes.
 		p.signalProgram(s)
@@ -88,6 +91,9 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 
 // forwardEnd sends s, a terminating signal such as SIGINT or SIGTERM, to the program's process group.
 func (p *process) forwardEnd(s syscall.Signal) {
+	if !p.ended || !p.groupEnded() {
+		p.status.StopForwarded = true
+	}
 	if p.ended {
 		p.endRemaining()
 		return
