@@ -1755,7 +1755,7 @@ export interface components {
             applied_index?: number;
             /** Format: int64 */
             revision?: number;
-            /** @description The state hash at the applied index. It is equal on all members at the same index. */
+            /** @description The state hash at the applied index. It is equal on all members at the same index. 0 without the role root or concord:backup. */
             hash?: string;
             version?: string;
             /** @description The feature level that the cluster uses; 0 if the member is too old to report it. */
@@ -2246,6 +2246,8 @@ export interface components {
             /** @description Whether the schedule waits for a confirmation after a restore or a recovery. */
             paused: boolean;
             members: components["schemas"]["BackupMember"][];
+            /** @description One text for each branch of backups with changes that the cluster lacks. */
+            warnings?: string[];
         };
         BackupMember: {
             name: string;
@@ -2342,7 +2344,7 @@ export interface components {
             ttl_ms?: number;
             /** @description SHA-256 of the secret, 64 hexadecimal digits. A secret consists of "sk_concord_", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret. */
             sha256?: string;
-            /** @description The machine whose root token this is. Requires the role root and no ttl_ms. */
+            /** @description Must be missing: only the cluster creates the root token of a machine. */
             machine?: string;
         };
         CreatedToken: {
