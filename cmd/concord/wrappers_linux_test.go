@@ -276,6 +276,8 @@ var restartCases = map[string]struct {
 		n.wantResult(0, 2, "waiting")
 		n.awaitOutput("returns to the queue, because its program has received a stop signal; with --finish-job")
 	}},
+	"lock waits for a worker of run":      {outer: "lock", inner: "run", first: workerScript, test: outlastsProgram},
+	"job waits for a worker of a service": {outer: "queue", inner: "service", first: workerScript, test: outlastsProgram},
 	"finished run is skipped": {outer: "run", inner: "lock", first: "concord lock ${CONCORD_LOCK%/*}-setup --once-per 1h -- true || exit",
 		test: func(n *nesting) {
 			n.change()
@@ -312,6 +314,16 @@ var restartCases = map[string]struct {
 			n.breakLock()
 			n.awaitOutput("stopped")
 		}},
+}
+
+// workerScript starts a background process, which ends when the file result is deleted.
+const workerScript = `while [ -e result ]; do sleep 0.05; done &`
+
+func outlastsProgram(n *nesting) {
+	n.exitWith(0)
+	n.awaitOutput("processes that it started are still running")
+	n.check(os.Remove(n.result.Name()))
+	n.wantResult(0, 1, "")
 }
 
 // idleScript reports a start without reading its input.

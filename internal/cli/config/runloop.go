@@ -154,7 +154,7 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	}
 	status, err := childprocess.Run(running, cmd, childprocess.Options{
 		Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals, OnStart: func() { follower.Go(follow) },
-		CleanAfterFailure: r.settle > 0,
+		CleanAfterFailure: r.settle > 0, WholeGroup: childprocess.IsBelowLock(),
 	})
 	endWatch()
 	follower.Wait()

@@ -212,10 +212,15 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 		}
 	})
 	stopRequested := false
-	status, err := childprocess.Run(running, cmd, childprocess.Options{Interrupted: ctx, OnStopping: withdraw, BeforeStop: func() {
+	o := childprocess.Options{Interrupted: ctx, OnStopping: withdraw, BeforeStop: func() {
 		stopRequested = true
 		withdraw()
-	}})
+	}}
+	if childprocess.IsBelowLock() {
+		o.WholeGroup = true
+		o.CleanAfterFailure = true // otherwise a remaining process would keep a crashed server registered
+	}
+	status, err := childprocess.Run(running, cmd, o)
 	deregister()
 	errorOutput := endCapture()
 	if failed := context.Cause(running); failed != nil {

@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -133,3 +135,12 @@ func startStatus(err error) Status {
 // interruptedStatus returns the result of Run for the case that a signal arrived before the program
 // was started.
 func interruptedStatus() Status { return Status{Code: 128 + int(syscall.SIGINT)} }
+
+// markerPrefix begins the name of a variable that each program with a deadline receives.
+const markerPrefix = "LOCK_GUARD_"
+
+// IsBelowLock reports whether a command such as concord lock has started this process. That command
+// does not know the process group of a nested program, so [Options.WholeGroup] must wait for it.
+func IsBelowLock() bool {
+	return slices.ContainsFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, markerPrefix) })
+}

@@ -73,7 +73,7 @@ func RunGuard() {
 // orphans.
 //
 // The name is random, so that a nested 'concord lock' does not overwrite it.
-func newMarker() string { return "LOCK_GUARD_" + rand.Text() + "=1" }
+func newMarker() string { return markerPrefix + rand.Text() + "=1" }
 
 // startGuard starts a [guard]: a helper process that kills the child process if this process dies or is suspended. It returns nil if
 // the guard cannot start, for example because /proc is missing. The child then runs unguarded.
