@@ -39,12 +39,13 @@ type Binding[T any] struct {
 
 // Bind fills a struct with the values of the keys that start with prefix. It updates the struct
 // after each change of the keys, until ctx ends, the store is closed or [Binding.Close] is called.
-// It returns an error if the current values are not valid. The keys of locks and queues are ignored.
+// It returns an error if the current values are not valid. The keys of locks and queues are
+// ignored.
 //
 // A field returns to its default when its key is deleted or expires. Since version 0.6.0, this
 // includes the last key of the prefix. The last valid value remains if a value is invalid, if the
-// prefix loses several keys at once and is then empty, or if the cluster is new and empty. Bind then
-// logs a warning to [log/slog.Default]. It also warns if no key matches a field.
+// prefix loses several keys at once and is then empty, or if the cluster is new and empty. Bind
+// then logs a warning to [log/slog.Default]. It also warns if no key matches a field.
 //
 // defaults contains the values of fields without a key. The key of a field is prefix, followed by the
 // name in the tag json, or by the name of the field in lower case. A nested struct or map, or a pointer to

@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// guard decodes the successive views of a binding. It keeps a deleted prefix or an empty new cluster
-// from resetting a program to its defaults. The deletion of the last single key is a normal change.
+// guard decodes the successive views of a binding. It keeps a deleted prefix or an empty new
+// cluster from resetting a program to its defaults. The deletion of the last single key is a normal
+// change.
 type guard[T any] struct {
 	source source
 	decode func(*View) (T, error)

@@ -32,8 +32,8 @@ func (s *Server) receiveBytes() int64 {
 	return min(s.cfg.Limits.RequestBytes+messageSlack, math.MaxInt32)
 }
 
-// streamWorkers is the number of goroutines that gRPC reuses for calls. If all are in use, a call gets a
-// new goroutine. See design decision 9 in docs/contributing/adr.
+// streamWorkers is the number of goroutines that gRPC reuses for calls. If all are in use, a call
+// gets a new goroutine. See design decision 9 in docs/contributing/adr.
 const streamWorkers, gatewayWorkers = 256, 32
 
 func (s *Server) setUpGRPC() {

@@ -88,8 +88,8 @@ func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Re
 
 func (r *Registration) leaseID() kv.LeaseID { return kv.LeaseID(r.lease.Load()) }
 
-// grant replaces r's lease with a new one, and marks the service instances to be written again (r.missing). The caller holds r.mu,
-// unless r is still being created.
+// grant replaces r's lease with a new one, and marks the service instances to be written again
+// (r.missing). The caller holds r.mu, unless r is still being created.
 func (r *Registration) grant(ctx context.Context) error {
 	lease, err := r.store.Grant(ctx, kv.Grant{TTL: r.ttl})
 	if err != nil {

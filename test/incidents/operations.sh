@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The incidents of the script run that follow a loss, or a mistake of an operator. The cluster of an incident whose name begins with
-# installed_ comes from 'concord init --start' and 'concord join'.
+# The incidents of the script run that follow a loss, or a mistake of an operator. The cluster of an
+# incident whose name begins with installed_ comes from 'concord init --start' and 'concord join'.
 
 join_cluster() { launch "$1" join "$(c cluster invite | grep -o 'sk_concord_join_\S*')" --dir "n$1/member" --name "n$1"; }
 install_cluster() {
@@ -90,7 +90,8 @@ incident_hung_backups() {
 	expect 'backups.*not respond' 'check the storage' fsfreeze -u n4
 }
 
-# restore_cluster SOURCE MACHINE... follows the guide: n1 restores the backup, and the machines join it.
+# restore_cluster SOURCE MACHINE... follows the guide: n1 restores the backup, and the machines join
+# it.
 restore_cluster() {
 	local i token
 	for i in 1 "${@:2}"; do mv "n$i/member/data" "n$i/old"; done

@@ -69,8 +69,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 	return s, nil
 }
 
-// Overlaps reports whether the backups in s began before those of an earlier Series had ended. If so, two copies of the cluster ran at
-// the same time.
+// Overlaps reports whether the backups in s began before those of an earlier Series had ended. If
+// so, two copies of the cluster ran at the same time.
 func (s *Series) Overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.Start()) }
 
 // Since returns the given Series of backups and all later ones, in two lists. A Series that a clone of the cluster wrote while the

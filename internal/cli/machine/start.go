@@ -138,8 +138,8 @@ func (m *machine) connect(state *setup.State, s *settings.Member) (*client.Clien
 	return client.New(cfg)
 }
 
-// checkMemory returns an error if the data does not fit into the memory of this machine's member. It
-// asks the other members, because a member without data serves no status.
+// checkMemory returns an error if the data does not fit into the memory of this machine's member.
+// It asks the other members, because a member without data serves no status.
 func (m *machine) checkMemory(ctx context.Context, state *setup.State, s *settings.Member) error {
 	status, err := m.statusFromOthers(ctx, state, s)
 	if err != nil {

@@ -20,8 +20,8 @@ func LooksTyped(value []byte) bool {
 // WithTypes marks the entries that [Encode] should write as booleans, numbers or lists instead of strings.
 //
 // An entry with Text stays a string, and one with Null becomes null, except in TOML.
-// A value also stays a string if it would be read back as a different text. For example, the number 1.10 would come back as 1.1. The second
-// result lists the keys of such values.
+// A value also stays a string if it would be read back as a different text. For example, the number
+// 1.10 would come back as 1.1. The second result lists the keys of such values.
 func WithTypes(format Format, entries []Entry) (typed []Entry, untyped []string) {
 	typed = slices.Clone(entries)
 	for i, e := range entries {

@@ -1,5 +1,5 @@
-// Package revokedkey defines the store keys that record which root tokens were revoked. Without these keys, a revoked token
-// would look like a token that never existed.
+// Package revokedkey defines the store keys that record which root tokens were revoked. Without
+// these keys, a revoked token would look like a token that never existed.
 package revokedkey
 
 import "github.com/concord-kv/concord/kv"

@@ -62,7 +62,8 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", r.Who)
 }
 
-// checkDecided returns an error if an offboarding has skipped credentials; see [auth.Step.Undecided].
+// checkDecided returns an error if an offboarding has skipped credentials; see
+// [auth.Step.Undecided].
 func checkDecided(undecided []string) error {
 	if len(undecided) == 0 {
 		return nil

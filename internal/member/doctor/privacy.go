@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// hideKeys removes from the response r the names of the keys and key prefixes that the caller may not read.
+// hideKeys removes from the response r the names of the keys and key prefixes that the caller may
+// not read.
 func (d *Doctor) hideKeys(ctx context.Context, r *Response) {
 	view := d.host.Machine.ViewAs(d.host.Access.Caller(ctx))
 	defer view.Close()

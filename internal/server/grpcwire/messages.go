@@ -78,7 +78,8 @@ func (i *Parser) awaitEnd(ctx context.Context, stream uint32) bool {
 
 func (m *messageCounts) isSingle() bool { return m.announced == 1 && m.arrived == 1 && m.asked == 1 }
 
-// waitUnlocked waits for news of c. The call can end meanwhile, so the caller must look it up again.
+// waitUnlocked waits for news of c. The call can end meanwhile, so the caller must look it up
+// again.
 func (i *Parser) waitUnlocked(ctx context.Context, c *pendingCall) error {
 	if c.messages.changed == nil {
 		c.messages.changed = make(chan struct{}, 1)

@@ -83,8 +83,8 @@ func OlderCopies(fsys vfs.FS, dir string, cluster, member uint64) (older []strin
 	return older
 }
 
-// LatestCopy returns the directory with the data that the member discarded automatically when it got
-// its current ID, or "".
+// LatestCopy returns the directory with the data that the member discarded automatically when it
+// got its current ID, or "".
 func LatestCopy(fsys vfs.FS, dir string, member uint64) string {
 	// The cluster ID in the mark is 0 if the member had lost its identity.
 	isOwnMark := func(name string) bool {

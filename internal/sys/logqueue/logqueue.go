@@ -58,9 +58,9 @@ func Flush(l *slog.Logger) {
 	}
 }
 
-// Observe makes the queue of l call f for each record of the level info or above, whatever the level
-// of l is. f replaces an earlier observer. It runs in the goroutine that logs, and must not block.
-// Observe does nothing if l has no queue.
+// Observe makes the queue of l call f for each record of the level info or above, whatever the
+// level of l is. f replaces an earlier observer. It runs in the goroutine that logs, and must not
+// block. Observe does nothing if l has no queue.
 func Observe(l *slog.Logger, f func(slog.Record)) {
 	if h, hasQueue := l.Handler().(handler); hasQueue {
 		h.queue.observer.Store(&f)

@@ -232,7 +232,8 @@ func TestRolloutDependsOnUnchangedKeys(t *testing.T) {
 	}
 }
 
-// Two runs of one configuration overlap. The keys existed before the first apply, as after an import.
+// Two runs of one configuration overlap. The keys existed before the first apply, as after an
+// import.
 func TestConcurrentAppliesDoNotMix(t *testing.T) {
 	ctx, store := t.Context(), kvtest.NewModel(kv.Limits{})
 	put(t, store, "app/host", "db1")

@@ -201,7 +201,8 @@ class AsyncClient(Resource):
             log.warning("the prefix %r does not end with a slash, so the key %r has the name '/port'", prefix, prefix + "/port")
 
         def convert(texts: dict[str, str], last_valid: dict[str, str] | None) -> Awaitable[Any]:
-            # A deleted prefix or an empty cluster must not switch a running program to its defaults.
+            # A deleted prefix or an empty cluster must not switch a running program to its
+            # defaults.
             if not texts and last_valid and keys.lost:
                 raise LookupError(f"all settings of {prefix!r} are gone")
             if not texts:
