@@ -84,8 +84,9 @@ func TestOffboardingAfterAnAbandonedJoin(t *testing.T) {
 	join := n2.joinArgs(do(0, "", "cluster invite -o value --token-file dave"))
 	n2.start(join).await("n2 joined")
 	n2.root(0, "", "token", "create", "--role", "root", "--name", "of-member")
+	awaitPlan("token:machine-n2 +keep")
 	s.check(n2.process.Terminate())
-	do(0, "token:machine-n2 +keep", "auth offboard dave --dry-run")
+	awaitPlan("token:machine-n2 +revoke.*undecided")
 
 	s.until("revoked|not found", "token", "revoke", "joining-n2", "--profile", n1.home)
 	invited, err := invitation.ParseToken(do(0, "", "cluster invite -o value --token-file dave"))

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/concord-kv/concord/internal/backup"
@@ -33,6 +34,11 @@ func TestRecoveryNamesNewerBackups(t *testing.T) {
 	s.run(0, "is NEWER than this member.*guides/repair", "", "cluster", "recover", data)
 	s.run(0, `"newer": true.*"last_write"`, "", "cluster", "recover", data, "--yes", "-o", "json")
 	s.run(0, "cannot compare .* another history", "", "cluster", "recover", data)
+	s.check(os.Rename(backups, backups+".away"))
+	if got := s.run(0, "cannot compare", "", "cluster", "recover", data); strings.Contains(got, "another history") {
+		t.Errorf("the preview judges backups that it has not read: %s", got)
+	}
+	s.check(os.Rename(backups+".away", backups))
 
 	branch := backup.ClusterOf(data).String() + ".0"
 	n1.start(n1.initArgs()).await("Started n1")

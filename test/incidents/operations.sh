@@ -129,7 +129,7 @@ incident_deleted_directory() {
 }
 incident_own_certificate() {
 	c tls ca && c tls server peer --host 10.0.0.3
-	restart 3 --peer-tls-ca tls/ca.pem --peer-tls-cert tls/peer.pem --peer-tls-key tls/peer.key
+	stop 3 && start 3 --peer-tls-ca tls/ca.pem --peer-tls-cert tls/peer.pem --peer-tls-key tls/peer.key
 	expect 'n3 has its own peer certificate' 'same peer TLS settings' restart 3
 }
 incident_loopback_client() {
@@ -137,6 +137,6 @@ incident_loopback_client() {
 	expect 'n3 advertises the client address' 'a client address of its network' restart 3
 }
 incident_other_name() {
-	restart 3 --cluster other
+	stop 3 && start 3 --cluster other --data-dir n3/other --bootstrap-expect 1
 	expect 'n3 have different .*cluster names' 'compare their settings' restart 3
 }

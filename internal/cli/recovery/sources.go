@@ -58,6 +58,9 @@ func CompareBackups(ctx context.Context, dir string, data *backup.Salvaged, s *s
 	ctx, cancel := context.WithTimeoutCause(ctx, listTimeout, errors.New("no response"))
 	defer cancel()
 	b.End, b.Err = schedule.LastRestorable(ctx, stored, s.Backups.StoreOptions(), data.Status.Cluster)
+	if b.Err != nil {
+		return b
+	}
 	// Backups contain only committed entries. A longer log of an earlier term lacks some of them.
 	ahead := b.End.Term > data.Term || b.End.Last > data.Last
 	// After an earlier recovery or rollback, the member has writes that the backups lack, even if
