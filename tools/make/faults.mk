@@ -11,6 +11,7 @@ limits: ## test a member with clients that use many connections, watches, large 
 	go -C test/programs run ./limits -memory-limit 256MiB -only 'large|leases|one stream|unread'
 	go -C test/programs run ./limits -nofile 1024 -idle 3000 -only '^idle'
 	go -C test/programs test ./costly -count=1 -timeout 2h -all -seed $(SEED)
+	go test -tags netns -p 1 ./server ./internal/cli -run '^TestCostlyNumber' -count=1 -v -timeout 1h
 
 disks: ## fill the disk of a member, restart it and free space, on ext3, ext4, xfs, btrfs and tmpfs (needs root; skips what this machine lacks)
 	go -C test/programs run ./disks
