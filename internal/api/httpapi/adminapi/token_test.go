@@ -35,6 +35,8 @@ var (
 	otherID, _ = kv.ParseSecretToken(kv.NewSecretToken())
 )
 
+func (g *fakeTokenStore) Auth() kv.AuthStatus { return kv.AuthStatus{} }
+
 func (g *fakeTokenStore) CreateToken(_ context.Context, n kv.NewAccessToken) (kv.AccessToken, kv.Header, error) {
 	g.made = append(g.made, n)
 	if n.Name == "web" {
