@@ -182,3 +182,15 @@ func TestGatewayNoticesThatAWaiterHasLeft(t *testing.T) {
 		}
 	})
 }
+
+// Nothing reads the connection after such an error, so the stream would outlive its client.
+func TestGatewayEndsAStreamThatItCannotRead(t *testing.T) {
+	serveVirtually(t, func(t *testing.T, p *memberServer) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		withoutLength := io.MultiReader(strings.NewReader(`{"create_request":{"key":"YQ=="}} x`))
+		if _, got := p.exchange(ctx, http.MethodPost, "/v3/watch", withoutLength); !strings.Contains(got, "invalid character") {
+			t.Errorf("got %q, want the error of the second message", got)
+		}
+	})
+}

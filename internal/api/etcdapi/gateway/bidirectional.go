@@ -51,7 +51,7 @@ func (g *Gateway) serveFullDuplex(w http.ResponseWriter, r *http.Request) {
 	release := g.limits.LimitStreamBody(r, func() { _ = control.SetReadDeadline(time.Unix(1, 0)) })
 	defer release()
 
-	g.serveMux(w, r, manyMessages)
+	g.serveMux(w, r, fullDuplex)
 	_ = control.Flush()
 
 	// Close waits for a read in progress, and makes later ones fail. If it were left to net/http,

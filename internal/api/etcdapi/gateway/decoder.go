@@ -27,6 +27,9 @@ type bodyKind int
 const (
 	manyMessages bodyKind = iota
 	oneMessage
+	// fullDuplex is a stream whose decoder is the only reader of the connection. The call must end
+	// when the decoder fails, because nothing would notice a disconnect after that.
+	fullDuplex
 )
 
 // serveMux passes r to grpc-gateway, with a body that decodes its messages within the limits.
@@ -47,7 +50,11 @@ func (s jsonMarshaler) NewDecoder(r io.Reader) runtime.Decoder {
 			return errors.New("the gateway cannot decode this request")
 		}
 		// For a stream, this runs in a goroutine of grpc-gateway.
-		return panics.Guard(body.gateway.log, body.request.URL.Path, func() error { return body.decode(m, s.types) })
+		err := panics.Guard(body.gateway.log, body.request.URL.Path, func() error { return body.decode(m, s.types) })
+		if body.kind == fullDuplex && err != nil && !errors.Is(err, io.EOF) {
+			return body.refuse(err)
+		}
+		return err
 	})
 }
 
