@@ -124,7 +124,7 @@ func (o *runOptions) check() error {
 		return clierr.Usagef("--files and --separator cannot be combined")
 	case !configfile.VariableName.MatchString("A" + o.separator):
 		return clierr.Usagef("invalid value %q for --separator: must consist of letters, digits and _", o.separator)
-	case o.once && (o.signal != "" || o.report != ""):
+	case o.once && o.signal != "", o.once && o.report != "":
 		return clierr.Usagef("--once ignores changes, so it cannot be combined with --signal or --report")
 	case o.files == "" && o.access != (accessFlags{}):
 		return clierr.Usagef("--mode and --owner require --files")

@@ -148,7 +148,8 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	cmd := exec.Command(r.program[0], r.program[1:]...)
 	cmd.Env = slices.Concat(os.Environ(), r.profile, env)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, r.restarts = r.std.In, r.std.Out, r.std.Err, false
-	mayRestart := r.settle > 0 || !r.once && r.signal == ""
+	restartsAtChange := !r.once && r.signal == ""
+	mayRestart := r.settle > 0 || restartsAtChange
 	if mayRestart {
 		r.starts.Prepare(cmd)
 	}

@@ -153,7 +153,8 @@ func ruleOf(line slog.Record) *warningRule {
 	}
 	cause, _ := attribute(line, "cause")
 	for _, rule := range warningRules {
-		if hasAnyPrefix(line.Message, rule.messages) && (rule.cause == "" || rule.cause == cause) {
+		causeMatches := rule.cause == "" || rule.cause == cause
+		if hasAnyPrefix(line.Message, rule.messages) && causeMatches {
 			return rule
 		}
 	}

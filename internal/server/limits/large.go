@@ -57,7 +57,8 @@ type largeBody struct {
 // for which isStream returns true, because their bodies consist of many messages.
 func (l *Limits) DelayLargeBodies(next http.Handler, isStream func(*http.Request) bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Body == nil || r.ContentLength >= 0 && r.ContentLength <= LargeMessage || isStream(r) {
+		isSmall := r.ContentLength >= 0 && r.ContentLength <= LargeMessage
+		if r.Body == nil || isSmall || isStream(r) {
 			next.ServeHTTP(w, r)
 			return
 		}

@@ -202,7 +202,8 @@ func (p *Pool) slowConns(now time.Time) (slow []*Account) {
 			continue
 		}
 		late := now.Sub(r.since) > transferGrace+time.Duration(r.size)*time.Second/minTransferRate
-		if r.isBlocked(now) || !r.transferred.Load() && (late || p.isStalled(r, now)) {
+		transfersSlowly := !r.transferred.Load() && (late || p.isStalled(r, now))
+		if r.isBlocked(now) || transfersSlowly {
 			slow = append(slow, r.conn)
 		}
 	}

@@ -20,7 +20,8 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		return err
 	}
 	listed, version := p.record.keys[key], applyrecord.VersionOf(current)
-	owned := current == nil || !listed.Released && listed.Created == version.Created
+	stillListed := !listed.Released && listed.Created == version.Created
+	owned := current == nil || stillListed
 	joins := recorded && !owned
 	adopts := p.adopt && current != nil && !joins && listed.Version != version
 	if adopts {
